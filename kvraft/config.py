@@ -49,6 +49,7 @@ class ServerConfig:
     """Instead of them: the place of a new node in a cluster that is there."""
     election_timeout_ms: int = Settings().election_timeout_ms
     heartbeat_interval_ms: int = Settings().heartbeat_interval_ms
+    thrift_ms: int = Settings().thrift_ms
     flush_interval_ms: int = NodeSettings().flush_interval_ms
     segment_bytes: int = 64 << 20
     erasure_delay_ms: int = NodeSettings().erasure_delay_ms

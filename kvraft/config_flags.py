@@ -26,6 +26,7 @@ _FLAG_HELP = {
     "peer_address": "Listen here for the other members; default: the address in the list of members.",
     "election_timeout_ms": "A new leader is sought after this long without one.",
     "heartbeat_interval_ms": "How often a leader is heard of.",
+    "thrift_ms": "How long a busy leader may spare followers that a majority does not need.",
     "flush_interval_ms": "How often the state is written to its files.",
     "segment_bytes": "Size of a file of the log.",
     "erasure_delay_ms": "How long after a user is erased the files are made anew.",

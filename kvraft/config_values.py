@@ -198,6 +198,7 @@ KEYS: Mapping[str, ValueKind] = {
     ),
     "election_timeout_ms": _whole_number(50, 60_000, _MILLISECONDS),
     "heartbeat_interval_ms": _whole_number(10, 30_000, _MILLISECONDS),
+    "thrift_ms": _whole_number(0, 100, _MILLISECONDS),
     "flush_interval_ms": _whole_number(100, 600_000, _MILLISECONDS),
     "segment_bytes": _whole_number(64 << 10, 1 << 30, _BYTES + ", a multiple of 4096", multiple_of=4_096),
     "erasure_delay_ms": _whole_number(0, 1 << 40, _MILLISECONDS),

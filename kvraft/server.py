@@ -266,13 +266,14 @@ class _Server:
             raft_settings=Settings(
                 election_timeout_ms=config.election_timeout_ms,
                 heartbeat_interval_ms=config.heartbeat_interval_ms,
+                thrift_ms=config.thrift_ms,
             ),
             log=self._log,
             state=state,
             peers=self._network,
             disk=self._disk,
             on_role_change=self._on_role_change,
-            rng=random.SystemRandom(),
+            rng=random.Random(),
             now_ms=now_ms,
             trail=None if self._tracing is None else self._tracing.trail,
         )

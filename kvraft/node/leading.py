@@ -124,6 +124,9 @@ class Leading:
                 self._traces[ticket] = batch.traces
             proposal = Propose(ticket=ticket, data=batch.message.SerializeToString())
             self._replica.raft.step(proposal, now_ms)
+            for origin, _ in batch.groups:
+                if origin != self._replica.node_id:
+                    self._replica.raft.step(CommitWanted(peer=origin), now_ms)
 
     def ask_own_reads(self, now_ms: int) -> None:
         """Asks for an index at which the reads of this node's clients are linearizable."""
@@ -183,13 +186,11 @@ class Leading:
             for refused in ready.refused:
                 self._traces.pop(refused.ticket, None)
 
-    def report_proposals(self, ready: Ready, now_ms: int) -> None:
+    def report_proposals(self, ready: Ready) -> None:
         """Tells those whose commands did not come into the log. Other tickets are not theirs."""
         replica = self._replica
         for proposed in ready.proposed:
-            for origin, _ in self._proposed_groups.pop(proposed.ticket, ()):
-                if origin != replica.node_id:
-                    replica.raft.step(CommitWanted(peer=origin), now_ms)
+            self._proposed_groups.pop(proposed.ticket, None)
         for refused in ready.refused:
             reason = Reason.OVERLOADED if refused.reason is Refusal.OVERLOADED else Reason.NO_LEADER
             for origin, group_id in self._proposed_groups.pop(refused.ticket, ()):

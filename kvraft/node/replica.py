@@ -408,32 +408,31 @@ class Replica:
         self.members.tell_peers()
         for wrong in ready.wrong_claims:
             self.refuse_peer(wrong.peer, wrong.claim, now_ms)
-        self._leading.follow_proposals(ready)
+        has_outcomes = ready.proposed or ready.refused
+        if has_outcomes:
+            self._leading.follow_proposals(ready)
         self._send_all(ready.messages)
         self._collect_write(ready)
         self._start_write()
-        self._leading.report_proposals(ready, now_ms)
-        self.membership.report(ready)
+        if has_outcomes:
+            self._leading.report_proposals(ready)
+            self.membership.report(ready)
         self.applying.add(ready.committed, now_ms)
         for order in ready.send_snapshots:
             self.applying.then(partial(self._peers.send_snapshot, order))
         self.applying.go_on(now_ms)
-        self._leading.report_reads(ready)
-        self.reads.run(self.state.applied.index, self.machine.revision)
+        if ready.confirmed_reads or ready.failed_reads:
+            self._leading.report_reads(ready)
+        if self.reads.in_flight:
+            self.reads.run(self.state.applied.index, self.machine.revision)
 
     def _send_all(self, messages: tuple[Message, ...] | list[Message]) -> None:
         for message in messages:
             if isinstance(message, HeartbeatResponse):
-                is_followed = self.watches.share.taken > 0 or bool(self.queue_waiters) or self.reads.waits
-                told = replace(
-                    message,
-                    wall_ms=self._wall_ms,
-                    follows_commits=is_followed,
-                    fullness=self.growth.own,
-                )
-                self._peers.send(told)
-            else:
-                self._peers.send(message)
+                message.wall_ms, message.fullness = self._wall_ms, self.growth.own
+                is_watched = self.watches.share.taken > 0
+                message.follows_commits = is_watched or bool(self.queue_waiters) or self.reads.waits
+            self._peers.send(message)
 
     def _collect_write(self, ready: Ready) -> None:
         snapshot = self.upkeep.unstage(ready.install_snapshot)

@@ -123,12 +123,6 @@ def vote_response_from_proto(
     )
 
 
-def entry_to_proto(entry: Entry) -> raft_pb2.LogEntry:
-    return raft_pb2.LogEntry(
-        index=entry.index, term=entry.term, kind=_KIND_TO_PROTO[entry.kind], data=entry.data
-    )
-
-
 def entries_from_proto(
     prev_index: int, prev_term: int, leader_term: int, entries: Iterable[raft_pb2.LogEntry]
 ) -> tuple[Entry, ...]:
@@ -149,28 +143,22 @@ def entries_from_proto(
 
 
 def streamed_to_proto(message: StreamedRequest) -> raft_pb2.AppendEntriesRequest:
+    frame = raft_pb2.AppendEntriesRequest(term=message.term)  # filled in place: parts would be copied
     match message:
         case AppendEntries():
-            return raft_pb2.AppendEntriesRequest(
-                term=message.term,
-                append=raft_pb2.AppendEntriesRequest.Append(
-                    prev_log_index=message.prev_log_index,
-                    prev_log_term=message.prev_log_term,
-                    entries=map(entry_to_proto, message.entries),
-                    leader_commit=message.leader_commit,
-                ),
-            )
+            append = frame.append
+            append.prev_log_index, append.prev_log_term = message.prev_log_index, message.prev_log_term
+            append.leader_commit = message.leader_commit
+            for entry in message.entries:
+                append.entries.add(
+                    index=entry.index, term=entry.term, kind=_KIND_TO_PROTO[entry.kind], data=entry.data
+                )
         case Heartbeat():
-            return raft_pb2.AppendEntriesRequest(
-                term=message.term,
-                heartbeat=raft_pb2.AppendEntriesRequest.Heartbeat(
-                    commit_index=message.commit_index, round=message.round
-                ),
-            )
+            heartbeat = frame.heartbeat
+            heartbeat.commit_index, heartbeat.round = message.commit_index, message.round
         case TimeoutNow():
-            return raft_pb2.AppendEntriesRequest(
-                term=message.term, timeout_now=raft_pb2.AppendEntriesRequest.TimeoutNow()
-            )
+            frame.timeout_now.SetInParent()
+    return frame
 
 
 def streamed_from_proto(

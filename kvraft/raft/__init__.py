@@ -19,6 +19,7 @@ Where things are
     replication                      how a leader sends and commits entries: 5.3, 5.4.2 (and dissertation 6.2)
     following                        how a follower takes them: 5.3
     reading                          linearizable reads without the log (dissertation 6.4)
+    thrift                           whom a busy leader asks at once
     snapshotting                     section 7; the state itself never passes through here
     transfer                         handing over leadership (dissertation 3.10)
     membership                       who joins, votes and leaves (dissertation 4, corrected in 2015)

@@ -91,7 +91,7 @@ class Heartbeat:
     """Rises with every round of heartbeats; its echo confirms reads (dissertation 6.4)."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class HeartbeatResponse:
     """The answer to `Heartbeat`."""
 

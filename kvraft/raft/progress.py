@@ -85,6 +85,11 @@ class Progress:
     def has_inflight(self) -> bool:
         return bool(self._inflight)
 
+    @property
+    def is_awaited(self) -> bool:
+        """Whether clients of the follower wait for entries that it has not been sent."""
+        return self.follows_commits or self.commit_wanted >= self.next_index
+
     def may_send(self, settings: Settings) -> bool:
         """Returns whether an AppendEntries may leave now."""
         match self.mode:

@@ -43,7 +43,7 @@ from kvraft.raft.messages import (
 )
 from kvraft.raft.progress import Progress
 from kvraft.raft.ready import Proposed, Ready, Refusal, Refused, Role, RoleChange, WrongClaim
-from kvraft.raft.roles import Follower, Leader, PreCandidate
+from kvraft.raft.roles import Follower, Leader, PreCandidate, RoleState
 from kvraft.raft.settings import Settings
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, Standing, Term
@@ -52,7 +52,7 @@ from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, Standi
 class Raft:
     """One node's part of the algorithm. The package says how to use it."""
 
-    __slots__ = ("_reported_role", "_state")
+    __slots__ = ("_reported_role", "_seen_role", "_state")
 
     def __init__(
         self,
@@ -85,6 +85,7 @@ class Raft:
             now_ms=now_ms,
         )
         self._reported_role: RoleChange | None = None
+        self._seen_role: RoleState | None = None
 
     @property
     def term(self) -> Term:
@@ -148,7 +149,9 @@ class Raft:
         """When `TimePassed` is due, if nothing else happens before."""
         match self._state.role:
             case Leader() as leader:
-                deadline_ms = min(leader.heartbeat_due_ms, leader.quorum_check_due_ms)
+                deadline_ms = min(
+                    leader.heartbeat_due_ms, leader.quorum_check_due_ms, leader.entries_thrift.due_ms
+                )
                 if leader.transfer is not None:
                     deadline_ms = min(deadline_ms, leader.transfer.deadline_ms)
                 for progress in leader.progress.values():
@@ -163,18 +166,18 @@ class Raft:
         state = self._state
         state.now_ms = max(state.now_ms, now_ms)
         match event:
-            case TimePassed():
-                self._on_time_passed()
-            case Received(message=message):
-                self._on_message(message)
-            case Propose(ticket=ticket, data=data):
-                self._on_propose(ticket, data)
-            case ChangeMembership():
-                membership.on_change(state, event)
-            case RequestRead(ticket=ticket):
-                reading.on_request_read(state, ticket)
+            case Received():
+                self._on_message(event.message)
             case Persisted():
                 self._on_persisted(event)
+            case Propose():
+                self._on_propose(event.ticket, event.data)
+            case RequestRead():
+                reading.on_request_read(state, event.ticket)
+            case TimePassed():
+                self._on_time_passed()
+            case ChangeMembership():
+                membership.on_change(state, event)
             case SnapshotInstalled(index=index):
                 snapshotting.on_installed(state, index)
             case SnapshotReported(target=target, succeeded=succeeded):
@@ -204,7 +207,7 @@ class Raft:
         Without `may_apply` committed entries stay where they are: the state has no room for more.
         """
         state = self._state
-        committed = self._take_committed() if may_apply else ()
+        committed = self._take_committed() if may_apply and self.has_unapplied else ()
         if isinstance(state.role, Leader):
             replication.replicate(state, state.role)
             reading.start_pending_round(state, state.role)
@@ -212,8 +215,9 @@ class Raft:
         ready.committed = committed
         ready.entries = state.log.take_new()
         ready.role_change = self._take_role_change()
-        if (hard_state := state.hard_state) != state.handed_hard_state:
-            ready.hard_state = state.handed_hard_state = hard_state
+        handed = state.handed_hard_state
+        if (state.term, state.voted_for, state.standing) != (handed.term, handed.voted_for, handed.standing):
+            ready.hard_state = state.handed_hard_state = state.hard_state
         if state.installing_is_new:
             ready.install_snapshot, state.installing_is_new = state.installing, False
         return ready
@@ -222,8 +226,6 @@ class Raft:
         """ "If commitIndex > lastApplied: increment lastApplied, apply log[lastApplied] to state
         machine (5.3)" - as far as the own disk holds it, so that a state is never ahead of its log."""
         state = self._state
-        if not self.has_unapplied:
-            return ()
         first, last = Index(state.applied_index + 1), min(state.commit_index, state.log.persisted_index)
         committed = tuple(state.log.slice(first, last, state.settings.committed_bytes_max))
         state.applied_index = committed[-1].index
@@ -246,6 +248,9 @@ class Raft:
         )
 
     def _take_role_change(self) -> RoleChange | None:
+        if self._state.role is self._seen_role:  # another term or leader comes with a new one
+            return None
+        self._seen_role = self._state.role
         role, term, leader = self.role, self._state.term, self._state.leader_id
         known = self._reported_role
         if known is not None and known.role is role and known.term == term and known.leader == leader:

@@ -26,12 +26,26 @@ def start_pending_round(state: State, leader: Leader) -> None:
     """
     if not leader.new_reads or leader.pending_rounds or state.commit_index < leader.term_start:
         return
-    state.start_round(leader)
+    _ask(state, leader)
     leader.pending_rounds.append(
         PendingRound(round=leader.round, index=state.commit_index, tickets=leader.new_reads)
     )
     leader.new_reads = []
     confirm_rounds(state, leader)
+
+
+def _ask(state: State, leader: Leader) -> None:
+    """Begins a round. If it spares somebody, one for everybody follows soon, whose answers count as well."""
+    thrift = leader.rounds_thrift
+    thrift.ask(leader.round + 1, state.now_ms)
+    asked = [peer for peer in leader.progress if not thrift.spares(peer)]
+    if len(asked) == len(leader.progress):
+        state.start_round(leader)
+        return
+    leader.round += 1
+    leader.heartbeat_due_ms = min(leader.heartbeat_due_ms, thrift.due_ms)
+    for peer in asked:
+        state.send_heartbeat(leader, peer, leader.progress[peer])
 
 
 def confirm_rounds(state: State, leader: Leader) -> None:
@@ -43,6 +57,7 @@ def confirm_rounds(state: State, leader: Leader) -> None:
     confirmed = state.configuration.quorum_value(rounds)
     while leader.pending_rounds and leader.pending_rounds[0].round <= confirmed:
         done = leader.pending_rounds.popleft()
+        leader.rounds_thrift.answered(done.round, rounds)
         state.outbox.confirmed_reads.extend(
             ConfirmedRead(ticket=ticket, index=done.index) for ticket in done.tickets
         )

@@ -18,9 +18,12 @@ from kvraft.raft.types import Entry, Index, NodeId, Term
 def replicate(state: State, leader: Leader) -> None:
     """ "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries
     starting at nextIndex", as far as its window lets."""
+    last_index, thrift = state.log.last_index, leader.entries_thrift
+    thrift.ask(last_index, state.now_ms)
     for peer, progress in leader.progress.items():
         while (
-            progress.next_index <= state.log.last_index or progress.mode is ProgressMode.PROBE
+            progress.mode is ProgressMode.PROBE
+            or (progress.next_index <= last_index and (progress.is_awaited or not thrift.spares(peer)))
         ) and progress.may_send(state.settings):
             if not _send_append(state, peer, progress):
                 break
@@ -127,6 +130,8 @@ def advance_commit(state: State, leader: Leader) -> None:
     """ "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
     log[N].term == currentTerm: set commitIndex = N (5.3, 5.4)". The leader's own match index is
     what its disk has confirmed (dissertation 10.2.1)."""
+    if state.commit_index == state.log.last_index:
+        return
     match_indexes = {
         peer: progress.match_index for peer, progress in leader.progress.items() if not progress.is_set_aside
     }
@@ -135,6 +140,7 @@ def advance_commit(state: State, leader: Leader) -> None:
     if index > state.commit_index and state.log.term(index) == state.term:
         completes_change = state.commit_index < state.log.configurations.latest_index <= index
         state.commit_index = index
+        leader.entries_thrift.answered(index, match_indexes)
         if completes_change and not state.may_lead:
             transfer.resign(state, leader)
 

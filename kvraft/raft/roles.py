@@ -9,6 +9,7 @@ from typing import ClassVar
 
 from kvraft.raft.progress import LONG_AGO_MS, Progress
 from kvraft.raft.ready import Role
+from kvraft.raft.thrift import Thrift
 from kvraft.raft.types import Index, NodeId
 
 
@@ -71,6 +72,8 @@ class Leader:
     """What was committed at the last check of the majority, at least `term_start`."""
     settled_index: Index
     """And at the one before: for an election timeout at least. Who does not hold it does not keep up."""
+    entries_thrift: Thrift
+    rounds_thrift: Thrift
     uncommitted_bytes: int = 0
     """Of the entries of this term that are not yet handed over for applying."""
     round: int = 0

@@ -13,6 +13,8 @@ class Settings:
     """T: a follower campaigns after T to 2T without a leader (5.2); a leader that hears no
     majority for T steps down (dissertation 6.2)."""
     heartbeat_interval_ms: int = 150
+    thrift_ms: int = 10
+    """How long a busy leader may spare the followers that a majority does not need (`thrift`); 0: never."""
     append_bytes_max: int = 1 << 20
     """Of the entries of one AppendEntries; a single larger entry still goes, alone."""
     inflight_messages_max: int = 64

@@ -15,6 +15,7 @@ from kvraft.raft.progress import LONG_AGO_MS, Progress
 from kvraft.raft.ready import Ready, Role
 from kvraft.raft.roles import Candidate, Follower, Leader, PreCandidate, RoleState
 from kvraft.raft.settings import Settings
+from kvraft.raft.thrift import Thrift
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Standing, Term
 
 # Figure 4, with the pre-candidate of dissertation 9.6 before the candidate. A follower becomes
@@ -167,6 +168,8 @@ class State:
             quorum_check_due_ms=self.now_ms + self.settings.election_timeout_ms,
             checked_index=next_index,
             settled_index=next_index,
+            entries_thrift=Thrift(self.settings.thrift_ms),
+            rounds_thrift=Thrift(self.settings.thrift_ms),
         )
         self._become(leader)
         self.append_own(leader, EntryKind.NOOP, b"")

@@ -314,7 +314,9 @@ CLUSTERS = {
 @pytest.mark.parametrize("seed", range(8))
 def test_seeded_runs_keep_every_law_and_recover(members: str, seed: int) -> None:
     voters, learners = CLUSTERS[members]
-    cluster = Cluster(voters, learners=learners, settings=TIGHT, seed=seed, writes_at_once=False)
+    cluster = Cluster(
+        voters, learners=learners, settings=TIGHT, thrift_ms=seed % 2 * 10, seed=seed, writes_at_once=False
+    )
     chaos = SeededChaos(cluster, seed)
     chaos.run(2_500)
     chaos.settle()
@@ -328,7 +330,14 @@ class AnyHistory(RuleBasedStateMachine):
     @initialize(members=st.sampled_from(sorted(CLUSTERS)), seed=st.integers(0, 7))
     def begin(self, members: str, seed: int) -> None:
         voters, learners = CLUSTERS[members]
-        cluster = Cluster(voters, learners=learners, settings=TIGHT, seed=seed, writes_at_once=False)
+        cluster = Cluster(
+            voters,
+            learners=learners,
+            settings=TIGHT,
+            thrift_ms=seed % 2 * 10,
+            seed=seed,
+            writes_at_once=False,
+        )
         self.chaos = Chaos(cluster)
 
     @property

@@ -204,6 +204,18 @@ def _reads_without_a_round(patch: Patch) -> None:
     patch.setattr(reading, "start_pending_round", start)
 
 
+def _spared_count_as_asked(patch: Patch) -> None:
+    ask = reading._ask
+
+    def take_for_granted(state: State, leader: Leader) -> None:
+        ask(state, leader)
+        for peer, progress in leader.progress.items():
+            if leader.rounds_thrift.spares(peer):
+                progress.acknowledged_round = leader.round
+
+    patch.setattr(reading, "_ask", take_for_granted)
+
+
 def _read_index_reused(patch: Patch) -> None:
     take_question = reads.Reads.take_question
 
@@ -514,6 +526,7 @@ MUTANTS = (
     Mutant("read served before the term's first commit", _reads_before_own_commit),
     Mutant("read confirmed by a round sent before it came", _reads_confirmed_by_an_earlier_round),
     Mutant("read served without asking anybody", _reads_without_a_round),
+    Mutant("read confirmed by a follower that was spared", _spared_count_as_asked),
     Mutant("read index reused", _read_index_reused),
     Mutant("read served before its index is applied", _reads_do_not_wait_for_apply),
     Mutant("applied index saved apart from data", _applied_index_apart_from_data),

@@ -355,4 +355,5 @@ def _raft_settings(chance: random.Random) -> Settings:
         pending_reads_max=chance.choice((2, 100)),
         snapshot_retry_ms=chance.choice((200, 1_000)),
         log_cache_bytes=chance.choice((200, 2_000)),
+        thrift_ms=chance.choice((0, 10, 100)),
     )

@@ -239,6 +239,7 @@ def test_an_error_names_its_source(path: Path) -> None:
         ("node_id", 1, (1 << 63) - 1),
         ("election_timeout_ms", 300, 60_000),
         ("heartbeat_interval_ms", 10, 300),
+        ("thrift_ms", 0, 100),
         ("flush_interval_ms", 100, 600_000),
         ("log_retained_bytes", 0, 1 << 50),
         ("disk_reserve_bytes", 0, 1 << 50),

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import (
@@ -266,6 +266,7 @@ class Cluster:
         logs: Mapping[int, Sequence[int]] | None = None,
         terms: dict[int, int] | None = None,
         settings: Settings | None = None,
+        thrift_ms: int = 0,
         seed: int = 0,
         writes_at_once: bool = True,
     ) -> None:
@@ -273,7 +274,8 @@ class Cluster:
         `terms`: its current term, if that is not its last entry's."""
         ids = range(1, voters + 1) if isinstance(voters, int) else voters
         self.configuration = Configuration.of(tuple(map(NodeId, ids)), tuple(map(NodeId, learners)))
-        self.settings = settings or Settings(heartbeat_interval_ms=100)
+        self.settings = replace(settings or Settings(heartbeat_interval_ms=100), thrift_ms=thrift_ms)
+        """As in the paper everybody is asked at once, unless a test wants thrift."""
         self.writes_at_once = writes_at_once
         """Whether every write completes by itself; otherwise `complete_write` does it."""
         self.network: list[Message] = []

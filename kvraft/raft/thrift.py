@@ -1,0 +1,49 @@
+"""Whom a busy leader asks at once: a majority, and the others now and then ("thrifty", Moraru et al. 2013).
+
+A message costs about the same with one entry as with ten, and the leader waits for a majority alone. So
+what follows closely on something that went to everybody goes only to the followers who made the last
+majority. The others have all of it in one message within `Settings.thrift_ms`; that is also what it costs,
+once, if one of the quickest stops answering. Whatever goes to everybody is a race that decides anew.
+
+No rule of safety knows of this: a message that is held back is one that the network has delayed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from kvraft.raft.progress import LONG_AGO_MS
+from kvraft.raft.types import NodeId
+
+NEVER_MS = -LONG_AGO_MS
+
+
+class Thrift:
+    """Of one kind of question, which has rising numbers: entries, or rounds of heartbeats. (Whose disk is
+    the quickest need not have the shortest way.)"""
+
+    __slots__ = ("_all_asked_ms", "_interval_ms", "_number", "_quickest", "due_ms")
+
+    def __init__(self, interval_ms: int) -> None:
+        self._interval_ms = interval_ms
+        self._quickest: Collection[NodeId] = ()
+        self._number = 0
+        self._all_asked_ms = LONG_AGO_MS
+        self.due_ms = NEVER_MS
+        """When those who are spared have to be asked."""
+
+    def ask(self, number: int, now_ms: int) -> None:
+        """Decides who is spared, now that the newest question has this number."""
+        is_new, self._number = number > self._number, number
+        if is_new and self._quickest and now_ms < self._all_asked_ms + self._interval_ms:
+            self.due_ms = min(self.due_ms, now_ms + self._interval_ms)
+        elif is_new or now_ms >= self.due_ms:
+            self._all_asked_ms, self.due_ms = now_ms, NEVER_MS
+
+    def spares(self, peer: NodeId) -> bool:
+        """Returns whether a follower is not to be asked yet."""
+        return self.due_ms != NEVER_MS and peer not in self._quickest
+
+    def answered(self, number: int, reached: Mapping[NodeId, int]) -> None:
+        """Notes who made the majority that has just answered `number`."""
+        self._quickest = [node for node, own in reached.items() if own >= number]
