@@ -22,6 +22,7 @@ Where things are
     sweeps          where a walk over many rows goes on
     caller          who asks, and what of others' they may use
     results, answers         what commands answer, and the same as bytes
+    send_result     that of a message, which is bytes from the start
     work            what commands cost, in units that all nodes count alike
     new_beginning   a state as that of another cluster, which may lack what callers have seen
     snapshot_check  whether a received state can be this node's

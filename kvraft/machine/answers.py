@@ -31,6 +31,7 @@ from kvraft.machine.results import (
     TxnResult,
     UserDataResult,
 )
+from kvraft.machine.send_result import SendResult
 from kvraft.reasons import stored_reason
 
 
@@ -51,7 +52,9 @@ def tells_of_users(data: bytes, before: int) -> int | None:
     does not. One to a list tells of several revisions, and has the last one."""
     stored = command_pb2.StoredAnswer.FromString(data)
     told = stored.list.answers if stored.HasField("list") else (stored,)
-    is_told = any(each.HasField("user_data") and each.revision < before for each in told)
+    is_told = any(
+        each.WhichOneof("result") in ("send", "user_data") and each.revision < before for each in told
+    )
     return stored.revision if is_told else None
 
 
@@ -61,6 +64,8 @@ def _fill(stored: command_pb2.StoredAnswer, answer: Answer) -> None:
         case PutResult(previous=previous):
             stored.put.SetInParent()
             _fill_record(stored.put, previous)
+        case SendResult(packed=packed):
+            stored.send = packed
         case UserDataResult(kind=kind, response=response):
             getattr(stored.user_data, kind).CopyFrom(response)
         case DeleteResult(deleted=deleted, previous=previous):
@@ -97,15 +102,21 @@ def _fill(stored: command_pb2.StoredAnswer, answer: Answer) -> None:
 
 def _fill_list(stored: command_pb2.StoredAnswer.List, answers: Sequence[Answer]) -> None:
     stored.SetInParent()
+    add = stored.answers.add
     run: command_pb2.StoredAnswer | None = None
+    first = last = 0  # the revisions of the run
     for answer in answers:
-        is_plain = isinstance(answer.result, PutResult) and answer.result.previous is None
-        if is_plain and run is not None and answer.revision == run.revision + run.repeated + 1:
-            run.repeated += 1
-            continue
-        added = stored.answers.add()
-        _fill(added, answer)
-        run = added if is_plain else None
+        result, revision = answer.result, answer.revision
+        is_plain = isinstance(result, PutResult) and result.previous is None
+        if is_plain and run is not None and revision == last + 1:
+            run.repeated, last = revision - first, revision
+        elif isinstance(result, SendResult):
+            add(revision=revision, send=result.packed)
+            run = None
+        else:
+            added = add()
+            _fill(added, answer)
+            run, first, last = added if is_plain else None, revision, revision
 
 
 def _fill_txn(stored: command_pb2.StoredAnswer.Txn, txn: TxnResult) -> None:
@@ -168,6 +179,8 @@ def _result(stored: command_pb2.StoredAnswer) -> Result:
             return RevokeLeaseResult(stored.revoke_lease.deleted)
         case "done":
             return DoneResult()
+        case "send":
+            return SendResult(stored.send)
         case "user_data":
             name = stored.user_data.WhichOneof("response")
             assert name is not None, "an answer without a response was stored"

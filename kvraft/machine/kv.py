@@ -9,6 +9,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys
 from kvraft.machine.records import KvRecord, mod_revision
 from kvraft.machine.results import (
+    PLAIN_PUT,
     BatchWriteResult,
     CompareAndSetResult,
     DeleteRangeResult,
@@ -21,8 +22,6 @@ from kvraft.machine.work import COMMAND_WORK_MAX, of_row
 from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 
-_PLAIN_PUT = PutResult(None)
-
 
 def put(space: KvSpace, command: command_pb2.PutCommand) -> PutResult | Failed:
     """Stores the value."""
@@ -31,7 +30,7 @@ def put(space: KvSpace, command: command_pb2.PutCommand) -> PutResult | Failed:
         return Failed(Reason.LEASE_NOT_FOUND, lease_id)
     previous = space.put(command.key, command.value, lease_id)
     if previous is None or not command.return_previous:
-        return _PLAIN_PUT
+        return PLAIN_PUT
     return PutResult(KvRecord.decode(previous))
 
 

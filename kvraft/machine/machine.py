@@ -26,16 +26,17 @@ from kvraft.machine.caller import NOBODY
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import (
+    PLAIN_PUT,
     Answer,
     DoneResult,
     Failed,
     ListResult,
-    PutResult,
     RegisterClientResult,
     Result,
     UserDataResult,
     returned_bytes,
 )
+from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
 from kvraft.machine.txn import txn
 from kvraft.machine.users import commands as user_data
@@ -199,11 +200,11 @@ class Machine:
                 yield from self._pause()
             before = self._work
             done = self._execute(command, term)
-            answers.append(done if isinstance(done, Answer) else (yield from done))
+            answer = done if isinstance(done, Answer) else (yield from done)
+            answers.append(answer)
             left -= self._work - before
-            result = answers[-1].result
-            if not isinstance(result, PutResult) or result.previous is not None:  # a plain put, as most are
-                answer_bytes_left -= returned_bytes(result)
+            if answer.result is not PLAIN_PUT:  # as most are
+                answer_bytes_left -= returned_bytes(answer.result)
         return Answer(self.revision, ListResult(tuple(answers)))
 
     def _execute(self, command: command_pb2.Command, term: int) -> Answer | Generator[None, None, Answer]:
@@ -217,7 +218,7 @@ class Machine:
             case "user_data":
                 users = UserSpace(space, self.clock_ms, self.touched)
                 done = user_data.apply(users, command.user_data)
-                if not isinstance(done, (UserDataResult, Failed)):
+                if not isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._execute_in_steps(users, done)
                 result, changed = done, users.changed
                 space.work += users.work

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from google.protobuf.message import Message
 
 from kvraft.machine.records import KvRecord
+from kvraft.machine.send_result import SendResult
 from kvraft.reasons import Reason
 
 
@@ -15,6 +16,10 @@ from kvraft.reasons import Reason
 class PutResult:
     previous: KvRecord | None
     """What the key held, if it was asked for and existed."""
+
+
+PLAIN_PUT = PutResult(None)
+"""Of a put that has nothing to tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +147,7 @@ Result = (
     | RenewLeasesResult
     | RevokeLeaseResult
     | DoneResult
+    | SendResult
     | UserDataResult
     | Failed
 )
@@ -149,7 +155,9 @@ Result = (
 
 def returned_bytes(result: Result | TxnOperationResult) -> int:
     """Returns how many bytes a result holds of what is stored."""
-    if isinstance(result, UserDataResult):  # first, as most are
+    if isinstance(result, SendResult):  # first, as most are
+        return len(result.packed)
+    if isinstance(result, UserDataResult):
         return result.response.ByteSize()
     match result:
         case PutResult(previous=record) | DeleteResult(previous=record):
@@ -164,9 +172,10 @@ def returned_bytes(result: Result | TxnOperationResult) -> int:
             return 0
 
 
-class Answer(NamedTuple):
-    """A command's result, and the revision the state had after it. (A tuple: there is one for every command
-    on every node, and a frozen dataclass takes four times as long to make.)"""
+@dataclass(slots=True)
+class Answer:
+    """A command's result, and the revision the state had after it. (Not frozen: there is one for every
+    command on every node, which would take four times as long to make.)"""
 
     revision: int
     result: Result

@@ -31,7 +31,7 @@ def of_command(state: StateReader, command: command_pb2.Command) -> int:
     """Returns the work of a command that is no list."""
     match command.WhichOneof("command"):
         case "user_data":
-            return _of_user_data(state, command.user_data)
+            return of_user_data(state, command.user_data)
         case "delete_range":
             return min(command.delete_range.limit, COMMAND_WORK_MAX)
         case "batch_write":
@@ -62,7 +62,8 @@ def _of_operations(operations: Iterable[command_pb2.TxnCommand.Operation]) -> in
     return work
 
 
-def _of_user_data(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
+def of_user_data(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
+    """Returns the work of a command of user data."""
     kind = command.WhichOneof("command")
     if kind == "send_message":
         return _of_send(state, command.send_message.message)

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from functools import partial
-from typing import Any, TypeVar
-
-from google.protobuf.message import Message
+from collections.abc import Sequence
 
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.limits import KEY_BYTES_MAX, LIST_WORK_MAX, VALUE_BYTES_MAX
-from kvraft.machine.results import Answer, Failed, PutResult
-from kvraft.node.estimate import of_command
+from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
+from kvraft.machine.send_result import SendResult
+from kvraft.node.estimate import of_command, of_user_data
 from kvraft.node.refusals import request_error
 from kvraft.operations import operations
-from kvraft.rpc import gate, kv_requests, rules
+from kvraft.rpc import gate, rules
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.kv_requests import check_key
 from kvraft.rpc.rules import Write, check_count, check_request_size, invalid, within
 from kvraft.rpc.users import user_requests
+from kvraft.rpc.users.message_responses import show_sent
 from kvraft.rpc.writes import TRANSLATIONS
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import kv_pb2, pipeline_pb2
@@ -31,8 +29,6 @@ RESPONSE_BYTES_MAX = 3 << 20
 """Of the answers in one response, but that the first large one always fits; within what gRPC carries."""
 SMALL_ANSWER_BYTES = 200
 """An answer without values, of which a whole batch fits beside the others."""
-
-Made = TypeVar("Made")
 
 _PUT = operations()[kv_pb2.PutRequest]
 
@@ -51,15 +47,15 @@ def write_command(batch: pipeline_pb2.WriteBatch, state: StateReader) -> tuple[W
         kind = each.WhichOneof("command")
         if kind != "put":
             others += 1
-            other = add()
-            if not _add(other, position, kind, each):
+            grows_state, its_work = _add(add(), position, kind, each, state)
+            if not grows_state:
                 freeing.append(position)
-            work += of_command(state, other)
+            work += its_work
             continue
         request = each.put
         key, value = request.key, request.value
         if not 0 < len(key) <= KEY_BYTES_MAX or len(value) > VALUE_BYTES_MAX:
-            _named(position, kind, kv_requests.put_command, request)
+            _add(add(), position, kind, each, state)  # says what is wrong
         if request.HasField("request_id"):
             _refuse_number(position, kind)
         put = add().put
@@ -75,31 +71,28 @@ def write_command(batch: pipeline_pb2.WriteBatch, state: StateReader) -> tuple[W
 
 
 def _add(
-    command: command_pb2.Command, position: int, kind: str | None, each: pipeline_pb2.WriteCommand
-) -> bool:
+    command: command_pb2.Command,
+    position: int,
+    kind: str | None,
+    each: pipeline_pb2.WriteCommand,
+    state: StateReader,
+) -> tuple[bool, int]:
+    """Fills in one command. Returns whether a full disk forbids it, and its work."""
     if kind is None:
         raise invalid(f"writes.commands[{position}]", "is empty; set one of its fields")
     request = getattr(each, kind)
-    if kind == "user_data":
-        # Its request is the command: nothing is to be translated.
-        return _named(position, kind, partial(user_requests.fill_pipelined, command.user_data), request)
-    if request.HasField("request_id"):
+    if kind != "user_data" and request.HasField("request_id"):
         _refuse_number(position, kind)
-    write = _named(position, kind, _to_command, request)
-    command.MergeFromString(write.command)
-    return write.grows_state
-
-
-def _to_command(request: Message) -> Write:
-    gate.admit_part(request)
-    return TRANSLATIONS[type(request)].to_command(request)
-
-
-def _named(position: int, kind: str, make: Callable[[Any], Made], request: Message) -> Made:
     try:
-        return make(request)
+        if kind == "user_data":
+            # Its request is the command: nothing is to be translated.
+            return user_requests.fill_pipelined(command.user_data, request), of_user_data(state, request)
+        gate.admit_part(request)
+        write = TRANSLATIONS[type(request)].to_command(request)
     except RequestError as error:
         raise within(f"writes.commands[{position}].{kind}", error) from None
+    command.MergeFromString(write.command)
+    return write.grows_state, of_command(state, command)
 
 
 def _refuse_number(position: int, kind: str) -> None:
@@ -115,26 +108,24 @@ def write_results(
 ) -> None:
     """Fills in the results of a batch that was applied."""
     add = response.results.add
-    for command, answer in zip(commands, answers, strict=True):
+    for position, answer in enumerate(answers):
         result = answer.result
         if isinstance(result, PutResult) and result.previous is None:
             add(revision=answer.revision)
-            continue
-        added = add(revision=answer.revision)
-        if isinstance(result, Failed):
-            fill_error(added.error, request_error(result))
-            continue
-        kind = command.WhichOneof("command")
-        assert kind is not None
-        answered = getattr(added, kind)
-        if kind == "user_data":
-            user_requests.fill_response(answered, command.user_data, result)
-        else:
-            request = getattr(command, kind)
-            answered.CopyFrom(TRANSLATIONS[type(request)].to_response(request, result))
-        if kind == "user_data":
+        elif isinstance(result, SendResult):
+            added, send = add(), commands[position].user_data.send_message
             # A message that was sent before has the revision of the first time.
-            added.revision = added.user_data.send_message.header.revision or answer.revision
+            added.revision = show_sent(send, result, added.user_data.send_message)
+        elif isinstance(result, UserDataResult):
+            getattr(add(revision=answer.revision).user_data, result.kind).CopyFrom(result.response)
+        elif isinstance(result, Failed):
+            fill_error(add(revision=answer.revision).error, request_error(result))
+        else:
+            kind = commands[position].WhichOneof("command")
+            assert kind is not None
+            request = getattr(commands[position], kind)
+            told = TRANSLATIONS[type(request)].to_response(request, result)
+            getattr(add(revision=answer.revision), kind).CopyFrom(told)
 
 
 def fill_error(message: pipeline_pb2.PipelineError, error: RequestError) -> None:
@@ -152,4 +143,5 @@ def check_reads(batch: pipeline_pb2.ReadBatch) -> None:
     gate.admit_part(batch)
     check_count("reads.keys", batch.keys, BATCH_KEYS_MAX)
     for position, key in enumerate(batch.keys):
-        check_key(f"reads.keys[{position}]", key)
+        if not 0 < len(key) <= KEY_BYTES_MAX:
+            check_key(f"reads.keys[{position}]", key)

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from kvraft import errors
 from kvraft.errors import RequestError
 from kvraft.machine import keys
-from kvraft.machine.records import KvRecord
+from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult
 from kvraft.node.serving import Serving
 from kvraft.reasons import Reason
@@ -26,7 +26,6 @@ from kvraft.rpc.calls import CALL
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.key_pages import key_value
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.outbox import Outbox
 from kvraft.rpc.rules import invalid
@@ -133,7 +132,9 @@ class PipelineServicer:
                 add()
             else:
                 bytes_left -= len(row)
-                add(kv=key_value(key, KvRecord.decode(row)))
+                kv = add().kv  # in place: one that is made apart is copied
+                kv.key, kv.value = key, row[HEADER.size :]
+                kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row)
         return self._node.revision
 
 

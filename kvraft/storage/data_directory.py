@@ -28,7 +28,7 @@ from pathlib import Path
 from kvraft.storage.errors import DataDirectoryError
 from kvraft.storage.interfaces import DiskSpace
 
-FORMAT_VERSION = 8
+FORMAT_VERSION = 9
 """Those before were never released: 1 kept the history in LMDB, 2 kept answers without the command they are
 of, in 3 what several users share lay among the rows of one, 4 kept only the ids of members, in 5 the
 memory for duplicates lay in slots of its own, and 6 did not know which versions the members run."""

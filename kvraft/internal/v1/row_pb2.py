@@ -22,28 +22,23 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
-from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 from kvraft.v1 import prekey_pb2 as kvraft_dot_v1_dot_prekey__pb2
 from kvraft.v1 import session_pb2 as kvraft_dot_v1_dot_session__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ckvraft/internal/v1/row.proto\x12\x12kvraft.internal.v1\x1a\x17kvraft/v1/message.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\",\n\x07\x41uthRow\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\"\xea\x01\n\x07UserRow\x12\"\n\x07\x64\x65vices\x18\x01 \x03(\x0b\x32\x11.kvraft.v1.Device\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x02 \x01(\x04\x12\x16\n\x0erevoke_time_ms\x18\x03 \x01(\x04\x12\x18\n\x10last_seen_day_ms\x18\x04 \x01(\x04\x12\x10\n\x08\x63ontacts\x18\x05 \x01(\r\x12\x18\n\x10\x64\x65leted_contacts\x18\x06 \x01(\r\x12\x1f\n\x17\x63ontacts_floor_revision\x18\x07 \x01(\x04\x12\x0f\n\x07\x62locked\x18\x08 \x01(\r\x12\x0e\n\x06groups\x18\t \x01(\r\"L\n\nPrekeysRow\x12\x14\n\x0cidentity_key\x18\x01 \x01(\x0c\x12(\n\rsigned_prekey\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Prekey\"s\n\x0cPrekeySetRow\x12\x10\n\x08one_time\x18\x01 \x01(\r\x12\x13\n\x0blast_key_id\x18\x02 \x01(\x04\x12\x14\n\x0ctaken_key_id\x18\x03 \x01(\x04\x12&\n\x0blast_resort\x18\x04 \x01(\x0b\x32\x11.kvraft.v1.Prekey\"\xb5\x02\n\x08QueueRow\x12\x10\n\x08next_seq\x18\x01 \x01(\x04\x12\x11\n\tack_floor\x18\x02 \x01(\x04\x12\x0c\n\x04live\x18\x03 \x01(\x04\x12\x12\n\nlive_bytes\x18\x04 \x01(\x04\x12\r\n\x05\x61\x63ked\x18\x05 \x01(\x04\x12\x0f\n\x07\x65xpired\x18\x06 \x01(\x04\x12\x11\n\tcollapsed\x18\x07 \x01(\x04\x12\x0c\n\x04\x64\x65\x61\x64\x18\x08 \x01(\x04\x12\x0e\n\x06purged\x18\t \x01(\x04\x12\x11\n\tscheduled\x18\n \x01(\x04\x12\x17\n\x0fscheduled_bytes\x18\x0b \x01(\x04\x12\x14\n\x0c\x64\x65\x61\x64_letters\x18\x0c \x01(\x04\x12\x0e\n\x06\x64ue_ms\x18\r \x01(\x04\x12\x13\n\x0bsuspect_seq\x18\x0e \x01(\x04\x12\x10\n\x08\x61ttempts\x18\x0f \x01(\r\x12\x18\n\x10\x64\x65\x66\x61ult_from_seq\x18\x10 \x01(\x04\"\x96\x02\n\x08\x45ntryRow\x12#\n\x07message\x18\x01 \x01(\x0b\x32\x12.kvraft.v1.Message\x12\x0f\n\x07\x62ody_id\x18\x02 \x01(\x04\x12\x12\n\nbody_owner\x18\x03 \x01(\t\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x11\n\texpire_ms\x18\x05 \x01(\x04\x12\x11\n\taccept_ms\x18\x06 \x01(\x04\x12\x10\n\x08revision\x18\x07 \x01(\x04\x12\x14\n\x0c\x63ollapse_key\x18\x08 \x01(\t\x12\x0e\n\x06reason\x18\t \x01(\t\x12\x10\n\x08\x61ttempts\x18\n \x01(\r\x12\x0f\n\x07\x64\x65\x61\x64_ms\x18\x0b \x01(\x04\x12\x12\n\nown_expiry\x18\x0c \x01(\x08\x12\x17\n\x0frequest_receipt\x18\r \x01(\x08\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ckvraft/internal/v1/row.proto\x12\x12kvraft.internal.v1\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\",\n\x07\x41uthRow\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\"\xea\x01\n\x07UserRow\x12\"\n\x07\x64\x65vices\x18\x01 \x03(\x0b\x32\x11.kvraft.v1.Device\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x02 \x01(\x04\x12\x16\n\x0erevoke_time_ms\x18\x03 \x01(\x04\x12\x18\n\x10last_seen_day_ms\x18\x04 \x01(\x04\x12\x10\n\x08\x63ontacts\x18\x05 \x01(\r\x12\x18\n\x10\x64\x65leted_contacts\x18\x06 \x01(\r\x12\x1f\n\x17\x63ontacts_floor_revision\x18\x07 \x01(\x04\x12\x0f\n\x07\x62locked\x18\x08 \x01(\r\x12\x0e\n\x06groups\x18\t \x01(\r\"L\n\nPrekeysRow\x12\x14\n\x0cidentity_key\x18\x01 \x01(\x0c\x12(\n\rsigned_prekey\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Prekey\"s\n\x0cPrekeySetRow\x12\x10\n\x08one_time\x18\x01 \x01(\r\x12\x13\n\x0blast_key_id\x18\x02 \x01(\x04\x12\x14\n\x0ctaken_key_id\x18\x03 \x01(\x04\x12&\n\x0blast_resort\x18\x04 \x01(\x0b\x32\x11.kvraft.v1.Prekeyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.internal.v1.row_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_AUTHROW']._serialized_start=126
-  _globals['_AUTHROW']._serialized_end=170
-  _globals['_USERROW']._serialized_start=173
-  _globals['_USERROW']._serialized_end=407
-  _globals['_PREKEYSROW']._serialized_start=409
-  _globals['_PREKEYSROW']._serialized_end=485
-  _globals['_PREKEYSETROW']._serialized_start=487
-  _globals['_PREKEYSETROW']._serialized_end=602
-  _globals['_QUEUEROW']._serialized_start=605
-  _globals['_QUEUEROW']._serialized_end=914
-  _globals['_ENTRYROW']._serialized_start=917
-  _globals['_ENTRYROW']._serialized_end=1195
+  _globals['_AUTHROW']._serialized_start=101
+  _globals['_AUTHROW']._serialized_end=145
+  _globals['_USERROW']._serialized_start=148
+  _globals['_USERROW']._serialized_end=382
+  _globals['_PREKEYSROW']._serialized_start=384
+  _globals['_PREKEYSROW']._serialized_end=460
+  _globals['_PREKEYSETROW']._serialized_start=462
+  _globals['_PREKEYSETROW']._serialized_end=577
 # @@protoc_insertion_point(module_scope)

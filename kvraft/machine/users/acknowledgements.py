@@ -7,11 +7,11 @@ to the very queue that was acknowledged.
 
 from __future__ import annotations
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
 from kvraft.machine.users import dead_letters, keys, queues, receipts
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.open_queue import OpenQueue
+from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.rows import has_device
 from kvraft.machine.users.space import UserSpace
 from kvraft.reasons import Reason
@@ -102,6 +102,6 @@ class _Acknowledging:
             self._want_receipt(entry)
         self._queue.release(entry)
 
-    def _want_receipt(self, entry: row_pb2.EntryRow) -> None:
+    def _want_receipt(self, entry: EntryRow) -> None:
         message = queues.message_of(self._space.state, entry)
         self.wanted.setdefault(message.sender_id, []).append(message.message_id)

@@ -13,20 +13,22 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 
 from google.protobuf.message import DecodeError
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
-from kvraft.machine.users import audit, contacts, keys
+from kvraft.machine.send_result import SendResult
+from kvraft.machine.users import audit, contacts, keys, sent
 from kvraft.machine.users.laws import (
     COUNTER_LAW,
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
     ORPHANED_BODY,
     REFERENCE_COUNT,
+    UNREADABLE,
     UNREADABLE_ROW,
     Finding,
     RowT,
@@ -34,13 +36,13 @@ from kvraft.machine.users.laws import (
     read_row,
 )
 from kvraft.machine.users.queue_check import QueueCheck
+from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.machine.users.rows import find_device
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2
 
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
-_SENT_ROW_MIN_BYTES = 8
 
 
 class StateCheck:
@@ -102,7 +104,7 @@ class StateCheck:
             assert owner is not None
             try:
                 owner.row(row_key[len(prefix) :], row)
-            except (DecodeError, UnicodeDecodeError, struct.error) as error:
+            except UNREADABLE as error:
                 self.found(UNREADABLE_ROW, owner.subject, f"row {row_key.hex()}: {error}")
         if owner is not None:
             owner.finish()
@@ -142,7 +144,9 @@ class StateCheck:
     def _lease_session(self, row_key: bytes) -> None:
         lease_id, user_id, device_id = keys.session_of_lease_row(row_key)
         subject = f"lease {lease_id}"
-        session = read_row(session_pb2.Session, self._state.get(keys.session_key(user_id, device_id)))
+        session = read_row(
+            session_pb2.Session.FromString, self._state.get(keys.session_key(user_id, device_id))
+        )
         if session is None or session.lease_id != lease_id:
             self.found(
                 MISPLACED_INDEX,
@@ -164,8 +168,8 @@ class StateCheck:
         for row_key, row in self._state.scan(*keys.SENT):
             yield
             try:
-                message_pb2.SendMessageResponse.FromString(row[_SENT_ROW_MIN_BYTES:])
-            except DecodeError as error:
+                SendResult(row[sent.FINGERPRINT_BYTES :]).tell_service(message_pb2.SendMessageResponse())
+            except UNREADABLE as error:
                 self.found(UNREADABLE_ROW, "memory for duplicates", f"row {row_key.hex()}: {error}")
 
     def _due(self) -> Iterator[None]:
@@ -173,7 +177,7 @@ class StateCheck:
         for row_key, _ in self._state.scan(*keys.DUE):
             yield
             due_ms, user_id, device_id = keys.queue_of_due_row(row_key)
-            queue = read_row(row_pb2.QueueRow, self._state.get(keys.queue_key(user_id, device_id)))
+            queue = read_row(QueueRow.decode, self._state.get(keys.queue_key(user_id, device_id)))
             if queue is None or row_key != keys.due_key(queue.due_ms, user_id, device_id):
                 self.found(
                     MISPLACED_INDEX,
@@ -207,16 +211,16 @@ class StateCheck:
     def state(self) -> StateReader:
         return self._state
 
-    def owner(self, row_key: bytes, kind: type[RowT], subject: str) -> RowT | None:
+    def owner(self, row_key: bytes, decode: Callable[[bytes], RowT], subject: str) -> RowT | None:
         """Returns the row that others lie behind; None, which is a finding: it is not there, or cannot be
         read."""
         row = self._state.get(row_key)
         if row is None:
             self.found(DANGLING_REFERENCE, subject, "there are rows of it, and it is not there")
             return None
-        read = read_row(kind, row)
+        read = read_row(decode, row)
         if read is None:
-            self.found(UNREADABLE_ROW, subject, f"row {row_key.hex()} is no {kind.__name__}")
+            self.found(UNREADABLE_ROW, subject, f"row {row_key.hex()} cannot be read")
         return read
 
     def refers_to(self, body_owner: str, body_id: int) -> None:
@@ -234,7 +238,7 @@ class _User:
         self.subject = f"user {user_id}"
         self._check = check
         self._user_id = user_id
-        self._user = check.owner(keys.user_key(user_id), row_pb2.UserRow, self.subject)
+        self._user = check.owner(keys.user_key(user_id), row_pb2.UserRow.FromString, self.subject)
         self._counts = Counter[str]()
         self._prekeys_counted: dict[str, int] = {}
         self._queue: QueueCheck | None = None
@@ -288,7 +292,7 @@ class _User:
     def _membership(self, group_id: str, joined: int) -> None:
         self._counts["groups"] += 1
         member = read_row(
-            group_pb2.GroupMember, self._check.state.get(keys.member_key(group_id, self._user_id))
+            group_pb2.GroupMember.FromString, self._check.state.get(keys.member_key(group_id, self._user_id))
         )
         if member is None or member.join_revision != joined:
             self._dangling(f"is in group {group_id!r} since revision {joined}, which does not know it")
@@ -315,7 +319,9 @@ class _User:
             self._counts["deleted_contacts"] += 1
             is_placed = state.get(keys.contact_deletion_key(user_id, contact_id)) == _U64.pack(revision)
         else:
-            contact = read_row(contact_pb2.Contact, state.get(keys.contact_key(user_id, contact_id)))
+            contact = read_row(
+                contact_pb2.Contact.FromString, state.get(keys.contact_key(user_id, contact_id))
+            )
             is_placed = contact is not None and contact.mod_revision == revision
         if not is_placed:
             self._check.found(
@@ -371,7 +377,7 @@ class _Group:
         self.subject = f"group {group_id}"
         self._check = check
         self._group_id = group_id
-        self._group = check.owner(keys.group_key(group_id), group_pb2.Group, self.subject)
+        self._group = check.owner(keys.group_key(group_id), group_pb2.Group.FromString, self.subject)
         self._members = self._owners = 0
 
     def row(self, rest: bytes, row: bytes) -> None:

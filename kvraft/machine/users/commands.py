@@ -9,6 +9,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import Failed, UserDataResult
+from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import (  # noqa: F401 - the functions in them say what they do
     acknowledgements,
     audit,
@@ -32,7 +33,7 @@ from kvraft.v1 import user_data_pb2
 
 def apply(
     space: UserSpace, command: user_data_pb2.UserDataCommand
-) -> UserDataResult | Failed | Generator[int, None, UserDataResult | Failed]:
+) -> SendResult | UserDataResult | Failed | Generator[int, None, UserDataResult | Failed]:
     """Does a command, or begins one that goes in steps (`functions.Steps`). Raises UnknownCommandError."""
     kind = command.WhichOneof("command")
     if kind is None and not len(UnknownFieldSet(command)):
@@ -40,6 +41,8 @@ def apply(
     if kind is None or kind not in FUNCTIONS:
         raise UnknownCommandError(f"a command of user data is of kind {kind}, which this node does not know")
     response = FUNCTIONS[kind](space, getattr(command, kind))
+    if isinstance(response, SendResult):
+        return response
     if isinstance(response, (Message, Failed)):
         return _result(space, kind, response)
     return _in_steps(space, kind, response)

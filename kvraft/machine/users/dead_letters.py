@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import islice
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.open_queue import OpenQueue, give_life
+from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.rows import has_device
 from kvraft.machine.users.space import UserSpace
 from kvraft.reasons import Reason
@@ -67,7 +67,7 @@ def _bury(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> None:
     if row.dead_letters == KEPT_MAX:
         ((row_key, oldest),) = islice(space.state.scan(*keys.dead_letter_range(queue.key)), 1)
         _drop(space, queue, row_key, oldest)
-    space.put(keys.dead_letter_key(queue.key, seq), entry.SerializeToString(deterministic=True), None)
+    space.put(keys.dead_letter_key(queue.key, seq), entry.encode(), None)
     row.dead_letters += 1
     queue.settle()
 
@@ -84,14 +84,14 @@ def redrive(
     letters = _chosen(space, queue, request.seqs)
     redriven = 0
     for row_key, encoded in letters:
-        entry = row_pb2.EntryRow.FromString(encoded)
+        entry = EntryRow.decode(encoded)
         if not queue.has_room(entry.size_bytes):
             break
         space.delete(row_key, encoded)
-        for field in ("reason", "attempts", "dead_ms", "expire_ms", "collapse_key"):
-            entry.ClearField(field)
+        entry.reason = entry.collapse_key = ""
+        entry.attempts = entry.dead_ms = entry.expire_ms = 0
         give_life(entry, space.clock_ms)
-        queue.append(entry, entry.SerializeToString(deterministic=True))
+        queue.append(entry, entry.encode())
         redriven += 1
     if redriven:
         queue.row.dead_letters -= redriven
@@ -117,7 +117,7 @@ def delete(
 
 def _drop(space: UserSpace, queue: OpenQueue, row_key: bytes, encoded: bytes) -> None:
     space.delete(row_key, encoded)
-    queue.release(row_pb2.EntryRow.FromString(encoded))
+    queue.release(EntryRow.decode(encoded))
     queue.row.dead_letters -= 1
 
 

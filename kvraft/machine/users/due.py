@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from itertools import islice
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import due_index, keys, queues, sent
 from kvraft.machine.users.open_queue import OpenQueue, give_life
+from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
@@ -59,7 +59,7 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     for row_key, encoded in rows:
         entry = queue.unschedule(row_key, encoded)
         give_life(entry, space.clock_ms)
-        queue.append(entry, entry.SerializeToString(deterministic=True))
+        queue.append(entry, entry.encode())
     return len(rows)
 
 
@@ -86,7 +86,7 @@ def _expire_by_order(space: UserSpace, queue: OpenQueue, budget: int) -> tuple[i
             row.default_from_seq = row.next_seq
             return spent, 0
         row.default_from_seq = found[0]
-        entry = row_pb2.EntryRow.FromString(found[1])
+        entry = EntryRow.decode(found[1])
         if not entry.own_expiry:
             if entry.expire_ms > space.clock_ms:
                 return spent, entry.expire_ms

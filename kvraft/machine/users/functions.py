@@ -8,13 +8,14 @@ from typing import Any, TypeVar
 from google.protobuf.message import Message
 
 from kvraft.machine.results import Failed
+from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.space import UserSpace
 
 Steps = Generator[int, None, Message | Failed]
 """Of a command that may be more work than a node does between two heartbeats. It yields where it may pause:
 for the first time before it changes anything, with how much work is ahead, rather too much than too little.
 """
-Function = Callable[[UserSpace, Any], Message | Failed | Steps]
+Function = Callable[[UserSpace, Any], Message | SendResult | Failed | Steps]
 FunctionT = TypeVar("FunctionT", bound=Function)
 
 PLAIN_WORK = 20

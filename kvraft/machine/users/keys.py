@@ -80,6 +80,9 @@ _DUE_AT = struct.Struct(">QQ")
 _GENERATION = struct.Struct(">I")
 _U64_SLOT = struct.Struct(">QH")
 _SLOT = struct.Struct(">H")
+_SENT_KEY = struct.Struct(">cIH16s")
+_SENT_HASH = blake2b(digest_size=16)
+"""Of nothing yet: a copy is made faster than a new one."""
 _SLOT_BYTES = 3
 """Of a key: its space and its slot."""
 
@@ -115,12 +118,12 @@ def next_slot(row_key: bytes) -> bytes:
     return prefix_end(row_key[:_SLOT_BYTES])
 
 
-@lru_cache(maxsize=8192)  # of who is written to now: each message looks at several rows of one user
 def _owned(kind: bytes, owner: str) -> bytes:
     name = owner.encode()
     return _OWNED + _slot(name) + kind + name + _END
 
 
+@lru_cache(maxsize=8192)  # of who is written to now: each message looks at several rows of one user
 def user_key(user_id: str) -> bytes:
     """Returns the row of a user; the prefix of everything that is the user's."""
     return _owned(_USER, user_id)
@@ -227,6 +230,7 @@ def prekey_taker_key(prekeys: bytes, hour: int, actor_id: str = "") -> bytes:
     return prekeys + b"t" + _GENERATION.pack(hour) + actor
 
 
+@lru_cache(maxsize=8192)
 def queue_key(user_id: str, device_id: str) -> bytes:
     """Returns the row of a queue; the prefix of everything that is in it."""
     return user_key(user_id) + b"q" + device_id.encode() + _END
@@ -290,6 +294,7 @@ def expiry_of_row(row_key: bytes) -> tuple[int, int]:
     return expire_ms, seq
 
 
+@lru_cache(maxsize=1024)
 def group_key(group_id: str) -> bytes:
     """Returns the row of a group; the prefix of its members."""
     return _owned(_GROUP, group_id)
@@ -338,11 +343,11 @@ def sent_keys(
     """Returns the rows of a message that was sent to a user or group, in this generation and in the one
     before (in the first one, the same). The keys hold a digest, so that no id outlives its user in here, and
     rows are short."""
-    name = destination.encode()
-    digest = blake2b(b"%c%b\0%b\0%b" % (kind, name, sender_id.encode(), message_id.encode()), digest_size=16)
-    row_end = _slot(name) + digest.digest()
-    before = max(0, generation - 1)
-    return _SENT + _GENERATION.pack(generation) + row_end, _SENT + _GENERATION.pack(before) + row_end
+    hashed = _SENT_HASH.copy()
+    hashed.update(f"{chr(kind)}{destination}\0{sender_id}\0{message_id}".encode())
+    slot, digest = zlib.crc32(destination.encode()) % SLOTS, hashed.digest()
+    before = generation and generation - 1
+    return _SENT_KEY.pack(_SENT, generation, slot, digest), _SENT_KEY.pack(_SENT, before, slot, digest)
 
 
 def sent_before(generation: int) -> tuple[bytes, bytes]:

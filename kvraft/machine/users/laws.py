@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Callable
 from typing import NamedTuple, Protocol, TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import DecodeError
 
 from kvraft.storage.interfaces import StateReader
 
@@ -15,7 +17,10 @@ REFERENCE_COUNT = "REFERENCE_COUNT"
 MISPLACED_INDEX = "MISPLACED_INDEX"
 UNREADABLE_ROW = "UNREADABLE_ROW"
 
-RowT = TypeVar("RowT", bound=Message)
+UNREADABLE = (DecodeError, UnicodeDecodeError, struct.error)
+"""What is raised where a row is not of its kind."""
+
+RowT = TypeVar("RowT")
 
 
 class Finding(NamedTuple):
@@ -33,18 +38,18 @@ class Report(Protocol):
     @property
     def state(self) -> StateReader: ...
 
-    def owner(self, row_key: bytes, kind: type[RowT], subject: str) -> RowT | None: ...
+    def owner(self, row_key: bytes, decode: Callable[[bytes], RowT], subject: str) -> RowT | None: ...
 
     def refers_to(self, body_owner: str, body_id: int) -> None: ...
 
     def found(self, law: str, subject: str, detail: str) -> None: ...
 
 
-def read_row(kind: type[RowT], row: bytes | None) -> RowT | None:
+def read_row(decode: Callable[[bytes], RowT], row: bytes | None) -> RowT | None:
     """Returns a decoded row; None: it is not there, or cannot be read."""
     try:
-        return None if row is None else kind.FromString(row)
-    except DecodeError:
+        return None if row is None else decode(row)
+    except UNREADABLE:
         return None
 
 

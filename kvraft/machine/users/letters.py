@@ -13,13 +13,12 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.limits import GROUPS_MAX
 from kvraft.machine.results import Failed
 from kvraft.machine.users import bodies, groups, keys
 from kvraft.machine.users.open_queue import OpenQueue, give_life
+from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.recipients import recipients
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
@@ -33,13 +32,9 @@ _JOINED = struct.Struct(">Q")
 # --- messages -------------------------------------------------------------------------------------
 
 
-class Addressed(NamedTuple):
-    """The queues to which a message is addressed."""
-
-    accepting: list[OpenQueue]
-    full: list[OpenQueue]
-    blocking: int
-    """How many more have room, but belong to users who do not want it."""
+Addressed = tuple[list[OpenQueue], list[OpenQueue], int]
+"""The queues to which a message is addressed: those that accept it, those that are full, and how many more
+have room, but belong to users who do not want it."""
 
 
 def address(space: UserSpace, message: message_pb2.Message, size_bytes: int) -> Addressed | Failed:
@@ -61,7 +56,7 @@ def address(space: UserSpace, message: message_pb2.Message, size_bytes: int) -> 
                 accepting.append(queue)
     if message.group_id:
         space.looked_at += 2 * len(to) + len(accepting) + len(full) + blocking
-    return Addressed(accepting, full, blocking)
+    return accepting, full, blocking
 
 
 def enqueue(
@@ -77,21 +72,16 @@ def enqueue(
     """Puts a message into queues that have room, at least one, and closes them; its number in each, or 0 if
     it waits until `due_ms`. `expire_ms` 0: it lives the default time. The message is stored inside the entry
     of a single queue, and once for several."""
-    entry = row_pb2.EntryRow()  # by fields: half the time of keywords, for every message on every node
-    entry.size_bytes, entry.expire_ms = size_bytes, expire_ms
-    entry.accept_ms, entry.revision = space.clock_ms, space.revision
-    if collapse_key:
-        entry.collapse_key = collapse_key
-    if message.request_receipt:
-        entry.request_receipt = True
+    entry = EntryRow(size_bytes, space.revision, space.clock_ms, expire_ms, message.request_receipt)
+    entry.collapse_key = collapse_key
     if not due_ms:
         give_life(entry, space.clock_ms)
     if len(into) == 1:
-        entry.message.CopyFrom(message)
+        entry.message = message.SerializeToString(deterministic=True)
     else:
         entry.body_owner = message.user_id  # none of a message to a group: several users share it
         entry.body_id = bodies.add(space, entry.body_owner, message, len(into))
-    encoded = entry.SerializeToString(deterministic=True)
+    encoded = entry.encode()
     seqs = []
     for queue in into:
         if due_ms:

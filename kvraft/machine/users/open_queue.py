@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import struct
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import bodies, due_index, keys, queues
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.space import UserSpace
 
 DEFAULT_LIFE_MS = 30 * 24 * 60 * 60 * 1000
@@ -20,7 +20,7 @@ DEFAULT_LIFE_MS = 30 * 24 * 60 * 60 * 1000
 _SEQ = struct.Struct(">Q")
 
 
-def give_life(entry: row_pb2.EntryRow, clock_ms: int) -> None:
+def give_life(entry: EntryRow, clock_ms: int) -> None:
     """Sets when an entry expires that is queued now. The entries of a queue that live the default time expire
     in their order, because replicated time does not go back."""
     default_ms = clock_ms + DEFAULT_LIFE_MS
@@ -40,12 +40,8 @@ class OpenQueue:
         self.user_id = user_id
         self.device_id = device_id
         self.key = keys.queue_key(user_id, device_id)
-        self._previous = space.get(self.key)
-        self.row = (
-            row_pb2.QueueRow(next_seq=1)
-            if self._previous is None
-            else row_pb2.QueueRow.FromString(self._previous)
-        )
+        self._previous = space.state.get(self.key)
+        self.row = QueueRow() if self._previous is None else QueueRow.decode(self._previous)
         self._took = False
         """Whether the first message may be another than `ack_floor` says."""
 
@@ -59,7 +55,7 @@ class OpenQueue:
 
     # --- messages that come -----------------------------------------------------------------------
 
-    def append(self, entry: row_pb2.EntryRow, encoded: bytes) -> int:
+    def append(self, entry: EntryRow, encoded: bytes) -> int:
         """Puts a message at the end; the number that it gets. `encoded` is `entry` as it is written."""
         row = self.row
         seq = row.next_seq
@@ -74,7 +70,7 @@ class OpenQueue:
         self._look_at(entry.expire_ms)
         return seq
 
-    def schedule(self, entry: row_pb2.EntryRow, encoded: bytes, due_ms: int) -> None:
+    def schedule(self, entry: EntryRow, encoded: bytes, due_ms: int) -> None:
         """Keeps a message until it is due."""
         row = self.row
         self._space.put(keys.scheduled_key(self.key, due_ms, entry.revision), encoded, None)
@@ -82,9 +78,9 @@ class OpenQueue:
         row.scheduled_bytes += entry.size_bytes
         self._look_at(due_ms)
 
-    def unschedule(self, row_key: bytes, encoded: bytes) -> row_pb2.EntryRow:
+    def unschedule(self, row_key: bytes, encoded: bytes) -> EntryRow:
         """Takes a scheduled message away. Its body keeps the reference."""
-        entry = row_pb2.EntryRow.FromString(encoded)
+        entry = EntryRow.decode(encoded)
         self._space.delete(row_key, encoded)
         self.row.scheduled -= 1
         self.row.scheduled_bytes -= entry.size_bytes
@@ -120,11 +116,11 @@ class OpenQueue:
 
     # --- messages that go -------------------------------------------------------------------------
 
-    def take(self, seq: int, encoded: bytes) -> row_pb2.EntryRow:
+    def take(self, seq: int, encoded: bytes) -> EntryRow:
         """Takes a message away, whose row holds `encoded`; the caller counts what for. Its body keeps the
         reference."""
         space, row = self._space, self.row
-        entry = row_pb2.EntryRow.FromString(encoded)
+        entry = EntryRow.decode(encoded)
         space.delete(keys.entry_key(self.key, seq), encoded)
         if entry.own_expiry:
             space.delete(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW)
@@ -137,7 +133,7 @@ class OpenQueue:
         self._took = True
         return entry
 
-    def release(self, entry: row_pb2.EntryRow) -> None:
+    def release(self, entry: EntryRow) -> None:
         """Lets go of a message that is gone for good."""
         if entry.body_id:
             bodies.release(self._space, entry.body_owner, entry.body_id)
@@ -169,5 +165,5 @@ class OpenQueue:
         assert (
             row.next_seq - 1 == row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged
         ), f"the numbers of a queue do not add up: {row}"
-        self._space.put(self.key, row.SerializeToString(deterministic=True), self._previous)
+        self._space.put(self.key, row.encode(), self._previous)
         self._space.touched.queues[self.user_id, self.device_id] = None

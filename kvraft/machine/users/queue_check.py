@@ -5,9 +5,9 @@ from __future__ import annotations
 import struct
 from collections import Counter
 
-from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import keys
+from kvraft.machine.users import keys, queues
 from kvraft.machine.users.laws import COUNTER_LAW, MISPLACED_INDEX, UNREADABLE_ROW, Report, queue_subject
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 
 _U64 = struct.Struct(">Q")
 
@@ -21,7 +21,7 @@ class QueueCheck:
         self._subject = queue_subject(user_id, device_id)
         self._user_id = user_id
         self._key = keys.queue_key(user_id, device_id)
-        self._queue = check.owner(self._key, row_pb2.QueueRow, self._subject)
+        self._queue = check.owner(self._key, QueueRow.decode, self._subject)
         self._counts = Counter[str]()
         self._first_seq = 0
         self._due_ms: int | None = None
@@ -34,16 +34,16 @@ class QueueCheck:
             case b"":
                 pass  # read at the beginning
             case b"e":
-                self._entry(_U64.unpack(name)[0], row_pb2.EntryRow.FromString(row))
+                self._entry(_U64.unpack(name)[0], EntryRow.decode(row))
             case b"k":
                 self._names_entry("collapse key", _U64.unpack(row)[0])
             case b"l":
                 self._counts["dead_letters"] += 1
-                self._body(row_pb2.EntryRow.FromString(row))
+                self._body(EntryRow.decode(row))
             case b"t":
                 self._names_entry("expiry", _U64.unpack_from(name, _U64.size)[0])
             case b"v":
-                entry = row_pb2.EntryRow.FromString(row)
+                entry = EntryRow.decode(row)
                 self._counts["scheduled"] += 1
                 self._counts["scheduled_bytes"] += entry.size_bytes
                 self._due(_U64.unpack_from(name)[0])
@@ -73,7 +73,7 @@ class QueueCheck:
         if self._due_ms is not None and not 0 < row.due_ms <= self._due_ms:
             self._misplaced(f"something is due at {self._due_ms}, and the queue says {row.due_ms}")
 
-    def _entry(self, seq: int, entry: row_pb2.EntryRow) -> None:
+    def _entry(self, seq: int, entry: EntryRow) -> None:
         self._counts["live"] += 1
         self._counts["live_bytes"] += entry.size_bytes
         self._first_seq = self._first_seq or seq
@@ -89,9 +89,11 @@ class QueueCheck:
         if entry.own_expiry and state.get(keys.expiry_key(self._key, entry.expire_ms, seq)) is None:
             self._misplaced(f"message {seq} is not under its expiry")
 
-    def _body(self, entry: row_pb2.EntryRow) -> None:
+    def _body(self, entry: EntryRow) -> None:
         if entry.body_id:
             self._check.refers_to(entry.body_owner, entry.body_id)
+        else:
+            queues.message_of(self._check.state, entry)  # raises if it is none
 
     def _names_entry(self, what: str, seq: int) -> None:
         if self._check.state.get(keys.entry_key(self._key, seq)) is None:

@@ -14,10 +14,10 @@ from collections.abc import Generator, Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users import bodies, due_index, keys
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.space import ROW_WORK, UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
@@ -39,7 +39,7 @@ class QueuedMessage(NamedTuple):
     """A message in a queue."""
 
     seq: int
-    entry: row_pb2.EntryRow
+    entry: EntryRow
     message: message_pb2.Message
     """What was sent, wherever it is stored."""
 
@@ -54,10 +54,10 @@ def size_of(message: message_pb2.Message) -> int:
     return size_bytes
 
 
-def find(state: StateReader, user_id: str, device_id: str) -> row_pb2.QueueRow:
+def find(state: StateReader, user_id: str, device_id: str) -> QueueRow:
     """Returns how the queue of a device stands; one that never had a message begins with number 1."""
     row = state.get(keys.queue_key(user_id, device_id))
-    return row_pb2.QueueRow(next_seq=1) if row is None else row_pb2.QueueRow.FromString(row)
+    return QueueRow() if row is None else QueueRow.decode(row)
 
 
 def first_from(state: StateReader, queue: bytes, seq: int, next_seq: int) -> tuple[int, bytes] | None:
@@ -88,19 +88,19 @@ def live_after(
         seq = found[0] + 1
         if seq > row.next_seq:
             return
-        entry = row_pb2.EntryRow.FromString(found[1])
+        entry = EntryRow.decode(found[1])
         if entry.expire_ms > clock_ms:
             yield QueuedMessage(found[0], entry, message_of(state, entry))
 
 
-def message_of(state: StateReader, entry: row_pb2.EntryRow) -> message_pb2.Message:
+def message_of(state: StateReader, entry: EntryRow) -> message_pb2.Message:
     """Returns what was sent."""
-    return bodies.read(state, entry.body_owner, entry.body_id) if entry.body_id else entry.message
+    if entry.body_id:
+        return bodies.read(state, entry.body_owner, entry.body_id)
+    return message_pb2.Message.FromString(entry.message)
 
 
-def delivery(
-    row: row_pb2.QueueRow, queued: QueuedMessage, *, redelivered: bool = False
-) -> message_pb2.Delivery:
+def delivery(row: QueueRow, queued: QueuedMessage, *, redelivered: bool = False) -> message_pb2.Delivery:
     """Returns a message of the queue whose row is `row` as a device gets it. `redelivered`: the device may
     have it already, which is also so if an attempt failed."""
     seq, entry, message = queued
@@ -122,11 +122,11 @@ def dead_letters(state: StateReader, user_id: str, device_id: str, after_seq: in
     state."""
     queue = keys.queue_key(user_id, device_id)
     for row_key, row in state.scan(*keys.dead_letter_range(queue, after_seq + 1)):
-        entry = row_pb2.EntryRow.FromString(row)
+        entry = EntryRow.decode(row)
         yield QueuedMessage(keys.seq_of_row(row_key), entry, message_of(state, entry))
 
 
-def work_of(row: row_pb2.QueueRow) -> int:
+def work_of(row: QueueRow) -> int:
     """Returns how much work it is at most to take everything out of a queue."""
     return _ENTRY_WORK * (row.live + row.scheduled + row.dead_letters)
 
@@ -138,13 +138,13 @@ def remove(space: UserSpace, user_id: str, device_id: str) -> Generator[int, Non
     row = space.get(queue)
     if row is None:
         return 0
-    header = row_pb2.QueueRow.FromString(row)
+    header = QueueRow.decode(row)
     space.touched.queues[user_id, device_id] = None
     if header.due_ms:
         due_index.delete(space, header.due_ms, user_id, device_id)
     for row_key, behind in rows_in_steps(space.state, queue + b"\x00", prefix_end(queue)):
         if row_key[len(queue) : len(queue) + 1] in _WITH_ENTRY:
-            entry = row_pb2.EntryRow.FromString(behind)
+            entry = EntryRow.decode(behind)
             if entry.body_id:
                 bodies.release(space, entry.body_owner, entry.body_id)
         space.delete(row_key, behind)

@@ -41,5 +41,5 @@ def send(space: UserSpace, user_id: str, device_id: str, wanted: Mapping[str, li
 def _queue(space: UserSpace, message: message_pb2.Message) -> None:
     size_bytes = queues.size_of(message)
     addressed = letters.address(space, message, size_bytes)
-    if not isinstance(addressed, Failed) and addressed.accepting:
-        letters.enqueue(space, message, addressed.accepting, size_bytes=size_bytes)
+    if not isinstance(addressed, Failed) and (accepting := addressed[0]):
+        letters.enqueue(space, message, accepting, size_bytes=size_bytes)

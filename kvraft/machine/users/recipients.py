@@ -7,7 +7,6 @@ from. Who has blocked the sender is among them all the same: a sender must not b
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import NamedTuple
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
@@ -16,14 +15,8 @@ from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 
-
-class Recipient(NamedTuple):
-    """A user to whom a message is addressed."""
-
-    user_id: str
-    device_ids: tuple[str, ...]
-    is_blocking: bool
-    """Whether this user does not want it."""
+Recipient = tuple[str, tuple[str, ...], bool]
+"""A user to whom a message is addressed, their devices, and whether they do not want it."""
 
 
 def recipients(state: StateReader, message: message_pb2.Message) -> list[Recipient] | Failed:
@@ -35,8 +28,8 @@ def recipients(state: StateReader, message: message_pb2.Message) -> list[Recipie
     if row is None:
         return Failed(Reason.USER_NOT_FOUND, name=user_id)
     device_ids, blocked = _read(row)
-    is_blocking = blocks.scope(state, user_id, blocked, message.sender_id) is not None
-    return [Recipient(user_id, device_ids, is_blocking)]
+    is_blocking = blocked > 0 and blocks.scope(state, user_id, blocked, message.sender_id) is not None
+    return [(user_id, device_ids, is_blocking)]
 
 
 def _members(
@@ -54,7 +47,7 @@ def _members(
         if user_id == sender_id:
             device_ids = tuple(device_id for device_id in device_ids if device_id != sender_device_id)
         scope = blocks.scope(state, user_id, blocked, sender_id)
-        found.append(Recipient(user_id, device_ids, scope == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS))
+        found.append((user_id, device_ids, scope == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS))
     return found
 
 

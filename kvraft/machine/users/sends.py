@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from kvraft.limits import AHEAD_MS_MAX
 from kvraft.machine.results import Failed
+from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import letters, queues
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.sent import Memory
@@ -29,11 +30,8 @@ _Times = tuple[int, int]
 
 
 @does("send_message")
-def send(
-    space: UserSpace, request: message_pb2.SendMessageRequest
-) -> message_pb2.SendMessageResponse | Failed:
-    """Queues a message, or answers what it was answered before. The header of the answer has the revision at
-    which it was accepted."""
+def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed:
+    """Queues a message, or answers what it was answered before."""
     message = request.message
     memory = Memory(space, message)
     known = memory.answer()
@@ -53,13 +51,9 @@ def send(
         full = []  # what else the queues are like is nothing of the sender's
     if full and not accepting and not blocking:
         return Failed(Reason.QUEUE_FULL)
-    response = message_pb2.SendMessageResponse(queued_devices=len(accepting))
-    response.header.revision = space.revision
-    response.accept_time.seconds, rest_ms = divmod(space.clock_ms, 1_000)
-    response.accept_time.nanos = rest_ms * 1_000_000
     seqs: list[int] = []
     if accepting:
-        response.outcome = _SCHEDULED if due_ms else _QUEUED
+        outcome = _SCHEDULED if due_ms else _QUEUED
         seqs = letters.enqueue(
             space,
             message,
@@ -70,20 +64,20 @@ def send(
             collapse_key=request.collapse_key,
         )
     else:
-        response.outcome = _BLOCKED if blocking else _NO_RECIPIENTS
-    add = response.device_results.add
+        outcome = _BLOCKED if blocking else _NO_RECIPIENTS
+    result = SendResult.of(outcome, space.revision, space.clock_ms, len(accepting))
     if to_group:
-        memory.remember(response)
+        memory.remember(result)
         for queue in full[:FULL_RESULTS_MAX]:
-            add(user_id=queue.user_id, device_id=queue.device_id, queue_full=True)
-        return response
+            result.add_device(queue.device_id, None, queue.user_id)
+        return result
     # Who the user is need not be remembered: the message says it, whenever it comes.
-    for queue, seq in zip(accepting, seqs, strict=True):
-        add(device_id=queue.device_id, seq=seq)
+    for position, queue in enumerate(accepting):
+        result.add_device(queue.device_id, seqs[position])
     for queue in full:
-        add(device_id=queue.device_id, queue_full=True)
-    memory.remember(response)
-    return response
+        result.add_device(queue.device_id, None)
+    memory.remember(result)
+    return result
 
 
 def _times(request: message_pb2.SendMessageRequest, clock_ms: int) -> _Times | None:

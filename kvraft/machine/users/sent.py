@@ -16,6 +16,7 @@ import xxhash
 from kvraft.limits import REMEMBERED_MS
 from kvraft.machine import sweeps
 from kvraft.machine.results import Failed
+from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import keys
 from kvraft.machine.users.space import UserSpace
 from kvraft.reasons import Reason
@@ -23,31 +24,26 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 _SWEEP = "sent"
-_FINGERPRINT = struct.Struct(">Q")
-"""What a row begins with; the answer follows, `SendMessageResponse`, with nothing but the revision in its
-header."""
+FINGERPRINT_BYTES = 8
+"""What a row begins with; the answer follows, a `SendResult`."""
 # content type, lengths of payload and conversation id
 _CONTENT = struct.Struct(">III")
 # size, lengths of URI, media type and SHA-256
 _MEDIA = struct.Struct(">QIII")
 
 
-def fingerprint(message: message_pb2.Message) -> int:
+def fingerprint(message: message_pb2.Message) -> bytes:
     """Returns 64 bits of what a message says. How it is written down does not count: that may change with the
     version of a library, and all nodes must agree. When it was sent and how long it lives are not part of
     it."""
     payload, conversation = message.payload, message.conversation_id.encode()
-    parts = [
-        _CONTENT.pack(message.content_type, len(payload), len(conversation)),
-        payload,
-        conversation,
-    ]
+    said = _CONTENT.pack(message.content_type, len(payload), len(conversation)) + payload + conversation
     if message.HasField("media"):
         media = message.media
         uri, mime_type, sha256 = media.uri.encode(), media.mime_type.encode(), media.sha256
         lengths = _MEDIA.pack(media.size_bytes, len(uri), len(mime_type), len(sha256))
-        parts += lengths, uri, mime_type, sha256
-    return xxhash.xxh3_64_intdigest(b"".join(parts))
+        said += lengths + uri + mime_type + sha256
+    return xxhash.xxh3_64_digest(said)
 
 
 class Memory:
@@ -57,7 +53,7 @@ class Memory:
 
     def __init__(self, space: UserSpace, message: message_pb2.Message) -> None:
         self._space = space
-        self._fingerprint = _FINGERPRINT.pack(fingerprint(message))
+        self._fingerprint = fingerprint(message)
         group_id = message.group_id
         self._row_key, self._row_key_before = keys.sent_keys(
             space.clock_ms // REMEMBERED_MS,
@@ -67,25 +63,21 @@ class Memory:
             message.message_id,
         )
 
-    def answer(self) -> message_pb2.SendMessageResponse | Failed | None:
+    def answer(self) -> SendResult | Failed | None:
         """Returns what the message was answered within the last day, or that another had its id; None: it is
         new."""
         get = self._space.state.get
         row = get(self._row_key) or get(self._row_key_before)
         if row is None:
             return None
-        response = message_pb2.SendMessageResponse.FromString(row[_FINGERPRINT.size :])
-        if self._space.clock_ms - response.accept_time.ToMilliseconds() >= REMEMBERED_MS:
+        result = SendResult(row[FINGERPRINT_BYTES:])
+        if self._space.clock_ms - result.accept_ms >= REMEMBERED_MS:
             return None
-        if row[: _FINGERPRINT.size] != self._fingerprint:
-            return Failed(Reason.MESSAGE_ID_REUSED)
-        response.duplicate = True
-        return response
+        return result.again() if row.startswith(self._fingerprint) else Failed(Reason.MESSAGE_ID_REUSED)
 
-    def remember(self, response: message_pb2.SendMessageResponse) -> None:
+    def remember(self, result: SendResult) -> None:
         """Keeps the answer of a message that is new; it must not name anybody."""
-        row = self._fingerprint + response.SerializeToString(deterministic=True)
-        self._space.put(self._row_key, row, None)
+        self._space.put(self._row_key, self._fingerprint + result.packed, None)
 
 
 def has_forgettable(state: StateReader, clock_ms: int) -> bool:

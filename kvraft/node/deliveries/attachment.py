@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.limits import QUEUE_MESSAGES_MAX
 from kvraft.machine.users import keys, queues
+from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.node.core import Proposer
 from kvraft.node.deliveries.events import AckConfirmed, Delivered, QueueEmpty, StreamEvent
 
@@ -87,7 +87,7 @@ class Attachment:
         "unconfirmed",
     )
 
-    def __init__(self, replica: Proposer, stream: Outlet, order: AttachOrder, row: row_pb2.QueueRow) -> None:
+    def __init__(self, replica: Proposer, stream: Outlet, order: AttachOrder, row: QueueRow) -> None:
         self._replica = replica
         self.stream = stream
         self.order = order
@@ -179,7 +179,7 @@ class Attachment:
             self.stream.mark(self)
         self._tell_if_empty()
 
-    def settle(self) -> row_pb2.QueueRow:
+    def settle(self) -> QueueRow:
         """Lets go of the messages that are not in the queue any more. Returns the queue's row. Raises
         StorageError."""
         row = queues.find(self._replica.state, *self.device)
@@ -211,7 +211,7 @@ class Attachment:
             count += 1
         return count
 
-    def _deliver_again(self, row: row_pb2.QueueRow) -> bool:
+    def _deliver_again(self, row: QueueRow) -> bool:
         """Delivers refused messages again, as far as there is room. Returns False if the stream is full."""
         replica = self._replica
         while self.again:
@@ -228,7 +228,7 @@ class Attachment:
             self.again.pop(0)
         return True
 
-    def _deliver_next(self, row: row_pb2.QueueRow) -> bool:
+    def _deliver_next(self, row: QueueRow) -> bool:
         """Delivers further messages, as far as there is room. Returns False if the stream is full."""
         replica = self._replica
         last_seq = row.next_seq - 1
@@ -244,7 +244,7 @@ class Attachment:
         self._pass_over(row, last_seq)
         return True
 
-    def _pass_over(self, row: row_pb2.QueueRow, last_seq: int) -> None:
+    def _pass_over(self, row: QueueRow, last_seq: int) -> None:
         """Tells that the last messages of the queue are gone. Where a later one comes its receiver sees that
         by itself; but it may have acknowledged these to an earlier attachment, and wait for word of it."""
         gone = range(max(self.position, last_seq - QUEUE_MESSAGES_MAX) + 1, last_seq + 1)
@@ -254,7 +254,7 @@ class Attachment:
 
     def _deliver(
         self,
-        row: row_pb2.QueueRow,
+        row: QueueRow,
         queued: queues.QueuedMessage,
         *,
         redelivered: bool,
@@ -272,6 +272,6 @@ class Attachment:
         self.stream.queue(QueueEmpty(self.order.attachment_id))
 
 
-def _gone(row: row_pb2.QueueRow) -> int:
+def _gone(row: QueueRow) -> int:
     """Returns how many messages have left the queue."""
     return row.next_seq - 1 - row.live

@@ -392,7 +392,7 @@ class DeliveryHub:
             return
         result = answer.result
         assert isinstance(result, ListResult), result
-        for item, (_, each) in zip(items, result.answers, strict=True):
+        for item, each in zip(items, (part.result for part in result.answers), strict=True):
             if isinstance(item, Acknowledged) and self._is_attached(item.attachment):
                 item.attachment.unconfirmed -= 1
                 if isinstance(each, Failed):

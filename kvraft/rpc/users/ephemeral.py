@@ -37,7 +37,7 @@ def hand_over(
     response = message_pb2.SendMessageResponse(header=headers.at(node.revision))
     response.accept_time.FromMilliseconds(node.clock_ms)
     if request.view == message_pb2.SEND_VIEW_SERVICE:
-        if not devices and any(each.is_blocking and each.device_ids for each in to):
+        if not devices and any(is_blocking and device_ids for _, device_ids, is_blocking in to):
             response.outcome = message_pb2.SEND_OUTCOME_BLOCKED
         elif count:
             response.outcome = message_pb2.SEND_OUTCOME_HANDED_OVER

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import asdict
 from typing import Any
 
 from google.protobuf.json_format import MessageToDict
@@ -17,6 +18,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import blocks, contacts, groups, keys, prekeys, queues, sessions
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.storage.interfaces import StateReader
 
 Line = tuple[str, dict[str, Any]]
@@ -91,7 +93,10 @@ def _queue(state: StateReader, user_id: str, device_id: str) -> Iterator[Line]:
     row = state.get(queue)
     if row is None:
         return
-    yield "queue", {"device_id": device_id, **_fields(row_pb2.QueueRow.FromString(row))}
+    counters = {name: count for name, count in asdict(QueueRow.decode(row)).items() if count}
+    # As in the JSON of protobuf, numbers of 64 bits are texts.
+    told = {name: count if name == "attempts" else str(count) for name, count in counters.items()}
+    yield "queue", {"device_id": device_id, **told}
     for row_key, each in state.scan(*keys.entry_range(queue, 0)):
         yield "message", {"seq": str(keys.seq_of_row(row_key)), **_entry(state, device_id, each)}
     for row_key, each in state.scan(*keys.scheduled_range(queue)):
@@ -102,7 +107,7 @@ def _queue(state: StateReader, user_id: str, device_id: str) -> Iterator[Line]:
 
 
 def _entry(state: StateReader, device_id: str, row: bytes) -> dict[str, Any]:
-    entry = row_pb2.EntryRow.FromString(row)
+    entry = EntryRow.decode(row)
     fields: dict[str, Any] = {
         "device_id": device_id,
         "accept_time": _time(entry.accept_ms),

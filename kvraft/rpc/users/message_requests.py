@@ -60,7 +60,8 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
             _check_timestamp("expire_time", request.expire_time)
     if request.HasField("deliver_time"):
         _check_timestamp("deliver_time", request.deliver_time)
-    check_bytes("collapse_key", request.collapse_key, COLLAPSE_KEY_BYTES_MAX)
+    if request.collapse_key:
+        check_bytes("collapse_key", request.collapse_key, COLLAPSE_KEY_BYTES_MAX)
     if request.view not in _VIEWS:
         raise invalid("view", f"is {request.view}, which this node does not know")
     if not request.ephemeral:
@@ -75,10 +76,11 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
 
 
 def _check_message(message: message_pb2.Message) -> None:
-    check_id("message.message_id", message.message_id, MESSAGE_ID_BYTES_MAX)
-    check_new_id("message.message_id", message.message_id)
-    check_user_id("message.sender_id", message.sender_id)
-    check_new_id("message.sender_id", message.sender_id)
+    message_id, sender_id = message.message_id, message.sender_id
+    check_id("message.message_id", message_id, MESSAGE_ID_BYTES_MAX)
+    check_new_id("message.message_id", message_id)
+    check_user_id("message.sender_id", sender_id)
+    check_new_id("message.sender_id", sender_id)
     if message.sender_device_id:
         check_device_id("message.sender_device_id", message.sender_device_id)
         check_new_id("message.sender_device_id", message.sender_device_id)
@@ -97,7 +99,8 @@ def _check_message(message: message_pb2.Message) -> None:
     check_bytes("message.payload", message.payload, PAYLOAD_BYTES_MAX)
     if message.HasField("media"):
         _check_media(message.media)
-    check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
+    if message.conversation_id:
+        check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
     if message.HasField("client_time"):
         _check_timestamp("message.client_time", message.client_time)
 

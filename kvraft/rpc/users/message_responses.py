@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from kvraft.internal.v1 import row_pb2
+from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.machine.users.queues import QueuedMessage
 from kvraft.v1 import message_pb2
 
 
-def show_sent(request: message_pb2.SendMessageRequest, response: message_pb2.SendMessageResponse) -> None:
-    """Makes of the machine's answer to a send what the caller asked for: everything, or what a sender may
-    know, who must not find out whether they are blocked."""
-    if request.view != message_pb2.SEND_VIEW_SERVICE:
-        response.ClearField("outcome")
-        response.ClearField("device_results")
-        response.ClearField("queued_devices")
-    elif request.message.user_id:
-        for result in response.device_results:
-            result.user_id = request.message.user_id
+def show_sent(
+    request: message_pb2.SendMessageRequest, result: SendResult, response: message_pb2.SendMessageResponse
+) -> int:
+    """Fills in the view of a send that its caller asked for. Returns the revision that accepted it."""
+    if request.view == message_pb2.SEND_VIEW_SERVICE:
+        return result.tell_service(response, request.message.user_id)
+    return result.tell_sender(response)
 
 
-def queue(user_id: str, device_id: str, row: row_pb2.QueueRow) -> message_pb2.Queue:
+def queue(user_id: str, device_id: str, row: QueueRow) -> message_pb2.Queue:
     """Returns how a queue stands."""
     return message_pb2.Queue(
         user_id=user_id,

@@ -12,7 +12,8 @@ from google.protobuf.message import Message
 
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import queues
 from kvraft.machine.users.rows import has_device
 from kvraft.node.refusals import request_error
@@ -138,10 +139,8 @@ def _fill(
 ) -> None:
     """Fills in what one message of a batch is answered."""
     if isinstance(outcome, Answer):
-        if isinstance(outcome.result, UserDataResult):
-            assert isinstance(outcome.result.response, message_pb2.SendMessageResponse), outcome
-            result.response.CopyFrom(outcome.result.response)
-            show_sent(request, result.response)
+        if isinstance(outcome.result, SendResult):
+            show_sent(request, outcome.result, result.response)
             return
         assert isinstance(outcome.result, Failed), outcome
         outcome = request_error(outcome.result)

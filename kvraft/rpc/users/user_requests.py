@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Result, UserDataResult
+from kvraft.machine.send_result import SendResult
 from kvraft.operations import carried, operations
 from kvraft.rpc import gate
 from kvraft.rpc.rules import Write, invalid, number, within
@@ -110,27 +111,16 @@ def check_command(command: user_data_pb2.UserDataCommand) -> None:
             _CHECKS[kind](getattr(command, kind))
 
 
-def fill_response(
-    response: user_data_pb2.UserDataResponse, request: user_data_pb2.UserDataCommand, result: Result
-) -> None:
-    """Fills in what one of a batch is answered."""
-    assert isinstance(result, UserDataResult), result
-    _fill_response(getattr(response, result.kind), getattr(request, result.kind), result)
-
-
-def response_of(request: Message, result: Result) -> Message:
+def response_of(request: Any, result: Result) -> Message:
     """Returns what a unary call is answered, but for the header."""
+    if isinstance(result, SendResult):
+        sent = message_pb2.SendMessageResponse()
+        show_sent(request, result, sent)
+        return sent
     assert isinstance(result, UserDataResult), result
     response = type(result.response)()
-    _fill_response(response, request, result)
-    return response
-
-
-def _fill_response(response: Message, request: Message, result: UserDataResult) -> None:
     response.CopyFrom(result.response)
-    if isinstance(request, message_pb2.SendMessageRequest):
-        assert isinstance(response, message_pb2.SendMessageResponse), response
-        show_sent(request, response)
+    return response
 
 
 def _fill(command: user_data_pb2.UserDataCommand, kind: str, request: Message) -> None:

@@ -92,7 +92,7 @@ class LayeredState:
         if found is not ABSENT:
             value: bytes | None = found
             return value
-        return tables.get(self._frozen, self._reader, key)
+        return tables.get(self._frozen, self._reader, key) if self._frozen else self._reader.get(key)
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False

@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.machine import machine
 from kvraft.machine.users import blocks, bodies, sent
 from kvraft.machine.users.open_queue import OpenQueue
+from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.machine.users.space import Touched
 from kvraft.node.deliveries.attachment import Attachment, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
@@ -57,7 +57,7 @@ def _a_full_window_skips(patch: Patch) -> None:
     """What does not fit the window is taken for delivered, and acknowledged with what comes after it."""
     deliver_next = Attachment._deliver_next
 
-    def skip(attachment: Attachment, row: row_pb2.QueueRow) -> bool:
+    def skip(attachment: Attachment, row: QueueRow) -> bool:
         is_done = deliver_next(attachment, row)
         if is_done and not attachment.has_room(0):
             attachment.position = min(attachment.position + 1, row.next_seq - 1)

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.results import Failed, RegisterClientResult, Result, UserDataResult
+from kvraft.machine.results import Failed, RegisterClientResult, Result
+from kvraft.machine.send_result import SendResult
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2
 from tests.sim.history import Violation
 from tests.sim.mail.requests import Request
@@ -136,11 +137,9 @@ class Sender:
             sending.refused = result.reason
             events[f"send {result.reason.name}"] += 1
             return
-        if not isinstance(result, UserDataResult) or not isinstance(
-            result.response, message_pb2.SendMessageResponse
-        ):
+        if not isinstance(result, SendResult):
             raise Violation(f"{sending.message_id} was answered {result}")
-        response = result.response
+        result.tell_service(response := message_pb2.SendMessageResponse())
         sending.returned = min(sending.returned, self._story.now())
         sending.answers.append(response)
         outcome = message_pb2.SendOutcome.Name(response.outcome).removeprefix("SEND_OUTCOME_")

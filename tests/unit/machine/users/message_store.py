@@ -6,8 +6,9 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from kvraft.internal.v1 import command_pb2, row_pb2
+from kvraft.internal.v1 import command_pb2
 from kvraft.machine.users import keys, queues
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.queues import QueuedMessage
 from kvraft.machine.users.rows import find_user, users_after
 from kvraft.storage.interfaces import StateReader
@@ -112,7 +113,7 @@ class MessageStore(UserStore):
         self.now_ms += ms
         self.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
 
-    def queue(self, user_id: str = "bob", device_id: str = "phone") -> row_pb2.QueueRow:
+    def queue(self, user_id: str = "bob", device_id: str = "phone") -> QueueRow:
         return queues.find(self.state, user_id, device_id)
 
     def live(self, user_id: str = "bob", device_id: str = "phone", after_seq: int = 0) -> list[QueuedMessage]:
@@ -180,12 +181,12 @@ def _check_queue(
     if key not in rows:
         assert not any(parts.values())
         return
-    header = row_pb2.QueueRow.FromString(rows[key])
+    header = QueueRow.decode(rows[key])
     entries = {keys.seq_of_row(row_key): _entry(row) for row_key, row in parts[b"e"].items()}
     scheduled = {row_key: _entry(row) for row_key, row in parts[b"v"].items()}
     letters = [_entry(row) for row in parts[b"l"].values()]
     for entry in (*entries.values(), *scheduled.values(), *letters):
-        assert bool(entry.body_id) != entry.HasField("message")
+        assert bool(entry.body_id) != bool(entry.message)
         if entry.body_id:
             references[keys.body_key(entry.body_owner, entry.body_id)] += 1
     gone = header.acked + header.expired + header.collapsed + header.dead + header.purged
@@ -216,5 +217,5 @@ def _check_queue(
         expected_due.add(keys.due_key(header.due_ms, user_id, device_id))
 
 
-def _entry(row: bytes) -> row_pb2.EntryRow:
-    return row_pb2.EntryRow.FromString(row)
+def _entry(row: bytes) -> EntryRow:
+    return EntryRow.decode(row)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ from google.protobuf.message import Message
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import keys
 from kvraft.machine.users.check import Finding, StateCheck
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.machine.users.test_erasure import erase, live_a_life
@@ -58,9 +60,9 @@ def contact_of_erin(store: MessageStore) -> contact_pb2.Contact:
     return contact_pb2.Contact.FromString(store.state.rows[keys.contact_key(ERIN, "ada")])
 
 
-def entry_with_body(store: MessageStore) -> tuple[bytes, row_pb2.EntryRow]:
+def entry_with_body(store: MessageStore) -> tuple[bytes, EntryRow]:
     for row_key, row in store.state.scan(*keys.entry_range(QUEUE, 0)):
-        entry = row_pb2.EntryRow.FromString(row)
+        entry = EntryRow.decode(row)
         if entry.body_id:
             return row_key, entry
     raise AssertionError("no message is shared")
@@ -98,7 +100,10 @@ def count(**fields: int) -> Callable[[MessageStore], None]:
 
 
 def queue(**fields: int) -> Callable[[MessageStore], None]:
-    return lambda store: change(store, QUEUE, row_pb2.QueueRow, **fields)
+    def spoil(store: MessageStore) -> None:
+        store.state.rows[QUEUE] = replace(QueueRow.decode(store.state.rows[QUEUE]), **fields).encode()
+
+    return spoil
 
 
 PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
@@ -282,7 +287,7 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
         "unreadable user",
         lambda store: store.state.rows.__setitem__(keys.user_key(ERIN), b"\xff\xff"),
         "UNREADABLE_ROW",
-        "is no UserRow",
+        "cannot be read",
     ),
     (
         "unreadable contact",
@@ -361,7 +366,7 @@ def test_an_empty_state_has_nothing_wrong() -> None:
 
 def test_a_message_beyond_the_numbers_that_were_given_is_found(store: MessageStore) -> None:
     row_key, entry = entry_with_body(store)
-    store.state.rows[keys.entry_key(QUEUE, 999)] = entry.SerializeToString()
+    store.state.rows[keys.entry_key(QUEUE, 999)] = entry.encode()
     assert any("message 999 is there" in each.detail for each in findings(store))
     assert row_key in store.state.rows
     assert message_pb2.Message.FromString(store.state.rows[body_of_erin(store)]).sender_id == "ada"

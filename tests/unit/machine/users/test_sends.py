@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import queues, sends
+from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
@@ -54,7 +54,7 @@ def test_a_message_is_in_the_queue_as_it_was_sent(store: MessageStore) -> None:
     assert response.header.revision == store.machine.revision == queued.entry.revision
     assert response.accept_time.ToMilliseconds() == START_MS == queued.entry.accept_ms
     assert store.machine.touched.queues == {("bob", "phone"): None}
-    delivery = queues.delivery(row_pb2.QueueRow(suspect_seq=1, attempts=1), queued)
+    delivery = queues.delivery(QueueRow(suspect_seq=1, attempts=1), queued)
     assert (delivery.seq, delivery.attempt, delivery.redelivered) == (1, 2, True)
     assert delivery.expire_time.ToMilliseconds() == START_MS + 30 * DAY_MS
 

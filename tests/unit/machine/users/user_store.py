@@ -9,8 +9,9 @@ from google.protobuf.message import Message
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer, Failed, GrantLeaseResult, UserDataResult
+from kvraft.machine.send_result import SendResult
 from kvraft.reasons import Reason
-from kvraft.v1 import user_data_pb2
+from kvraft.v1 import message_pb2, user_data_pb2
 from tests.unit.machine.users.owned_state import OwnedState, slot_of_owner
 
 TERM = 5
@@ -44,6 +45,9 @@ class UserStore:
         self.state.slot = None
         if isinstance(result, Failed):
             return result.reason
+        if isinstance(result, SendResult):
+            result.tell_service(response := message_pb2.SendMessageResponse())
+            return response
         assert isinstance(result, UserDataResult)
         assert result.kind == kind
         return result.response

@@ -7,9 +7,10 @@ from typing import Any
 from google.protobuf.message import Message
 
 from kvraft.errors import RequestError
-from kvraft.internal.v1 import command_pb2, row_pb2
+from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION
 from kvraft.machine.users import queues
+from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
@@ -122,7 +123,7 @@ class World:
         request = session_pb2.OpenSessionRequest(user_id=user_id, device_id=device_id, lease_id=self.lease_id)
         return int(self.do("open_session", request).session.epoch)
 
-    def queue(self, device: tuple[str, str] = BOB) -> row_pb2.QueueRow:
+    def queue(self, device: tuple[str, str] = BOB) -> QueueRow:
         return queues.find(self.state, *device)
 
     def receiver(self, device: tuple[str, str] = BOB, **order: Any) -> Receiver:

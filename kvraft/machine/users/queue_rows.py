@@ -1,0 +1,136 @@
+"""The rows of a queue and of its messages. A disk format: every node must write the same bytes.
+
+Every node reads and writes them for every message, so they have a fixed layout: a field of protobuf costs
+ten times as much as one of these, and a message that is acknowledged need not be parsed.
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+
+# The fields in their order. Little-endian, and those that are mostly 0 last: zeros at the end are left out.
+_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQI")
+_QUEUE_BYTES = _QUEUE.size
+# The numbers and flags in their order, and the lengths of the three texts; then these, then the message.
+_ENTRY = struct.Struct("<IQQQ??QQBBBH")
+_ENTRY_BYTES = _ENTRY.size
+
+
+@dataclass(slots=True)
+class QueueRow:
+    """How a queue stands; there is no row before its first message. Counters are those of `Queue`."""
+
+    next_seq: int = 1
+    due_ms: int = 0
+    """No message expires, and none is due, before this time: where the queue is in the index of what is
+    due; 0: it is not there."""
+    live: int = 0
+    live_bytes: int = 0
+    ack_floor: int = 0
+    """Everything up to it is gone."""
+    acked: int = 0
+    default_from_seq: int = 0
+    """No message before this one lives the default time: where to look for the next such one to expire. They
+    expire in the order of the queue; all others have a row by their time."""
+    expired: int = 0
+    collapsed: int = 0
+    dead: int = 0
+    purged: int = 0
+    scheduled: int = 0
+    scheduled_bytes: int = 0
+    dead_letters: int = 0
+    suspect_seq: int = 0
+    """The message that `attempts` counts: the oldest one."""
+    attempts: int = 0
+    """How often its delivery has failed."""
+
+    @staticmethod
+    def decode(row: bytes) -> QueueRow:
+        """Returns what a row says. Raises struct.error."""
+        return QueueRow(*_QUEUE.unpack(row.ljust(_QUEUE_BYTES, b"\0")))
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        return _QUEUE.pack(
+            self.next_seq,
+            self.due_ms,
+            self.live,
+            self.live_bytes,
+            self.ack_floor,
+            self.acked,
+            self.default_from_seq,
+            self.expired,
+            self.collapsed,
+            self.dead,
+            self.purged,
+            self.scheduled,
+            self.scheduled_bytes,
+            self.dead_letters,
+            self.suspect_seq,
+            self.attempts,
+        ).rstrip(b"\0")
+
+
+@dataclass(slots=True)
+class EntryRow:
+    """A queued, scheduled or dead message. Times are replicated time."""
+
+    size_bytes: int
+    """What it counts for the quota."""
+    revision: int
+    """At which it was accepted."""
+    accept_ms: int
+    expire_ms: int
+    """0, if it is scheduled: the default time after it is due."""
+    request_receipt: bool
+    """Whether its sender wants a receipt, which is asked without reading the message."""
+    own_expiry: bool = False
+    """Whether it does not live the default time, and so has a row by its time."""
+    body_id: int = 0
+    """Of the body that it shares with others (`bodies`); 0: it has `message`."""
+    dead_ms: int = 0
+    """Of a dead letter: when it was given up."""
+    attempts: int = 0
+    """Of a dead letter: how often its delivery failed."""
+    body_owner: str = ""
+    """The user whose queues share the body; empty: queues of several users do."""
+    collapse_key: str = ""
+    reason: str = ""
+    """Of a dead letter: what the last failure said."""
+    message: bytes = b""
+    """A `Message`, encoded."""
+
+    @staticmethod
+    def decode(row: bytes) -> EntryRow:
+        """Returns what a row says. Raises struct.error, UnicodeDecodeError."""
+        *numbers, owner_bytes, key_bytes, reason_bytes = _ENTRY.unpack_from(row)
+        entry = EntryRow(*numbers)
+        key_at = _ENTRY_BYTES + owner_bytes
+        reason_at = key_at + key_bytes
+        message_at = reason_at + reason_bytes
+        if message_at > _ENTRY_BYTES:
+            entry.body_owner = row[_ENTRY_BYTES:key_at].decode()
+            entry.collapse_key = row[key_at:reason_at].decode()
+            entry.reason = row[reason_at:message_at].decode()
+        entry.message = row[message_at:]
+        return entry
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        owner, key, reason = self.body_owner.encode(), self.collapse_key.encode(), self.reason.encode()
+        numbers = _ENTRY.pack(
+            self.size_bytes,
+            self.revision,
+            self.accept_ms,
+            self.expire_ms,
+            self.request_receipt,
+            self.own_expiry,
+            self.body_id,
+            self.dead_ms,
+            self.attempts,
+            len(owner),
+            len(key),
+            len(reason),
+        )
+        return b"".join((numbers, owner, key, reason, self.message))

@@ -1,0 +1,48 @@
+"""Rows of a fixed layout hold all that their limits let in."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+
+import pytest
+
+from kvraft import limits
+from kvraft.machine.answers import decode_answer, encode_answer, tells_of_users
+from kvraft.machine.results import PLAIN_PUT, Answer, ListResult
+from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow
+from kvraft.rpc.users.message_requests import COLLAPSE_KEY_BYTES_MAX
+from kvraft.v1 import message_pb2
+
+USER, DEVICE = "ü" * (limits.USER_ID_BYTES_MAX // 2), "d" * limits.DEVICE_ID_BYTES_MAX
+BOUNDED = {"live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters", "attempts"}
+
+
+@pytest.mark.parametrize("name", [field.name for field in fields(QueueRow)])
+def test_each_counter_of_a_queue_is_kept(name: str) -> None:
+    for count in (1, 256, limits.QUEUE_BYTES_MAX if name in BOUNDED else limits.NUMBER_MAX):
+        row = QueueRow(**{name: count})
+        assert QueueRow.decode(row.encode()) == row
+
+
+def test_the_largest_entry_is_kept() -> None:
+    most, key, reason = limits.NUMBER_MAX, "\0" * COLLAPSE_KEY_BYTES_MAX, "r" * limits.NACK_REASON_BYTES_MAX
+    numbers = limits.QUEUE_BYTES_MAX, most, most - 1, most - 2, True, False, most - 3, most - 4, 20
+    entry = EntryRow(*numbers, USER, key, reason, b"\0message\0")
+    assert EntryRow.decode(entry.encode()) == entry
+
+
+def test_the_answer_to_a_send_is_kept_and_goes_with_an_erasure() -> None:
+    result = SendResult.of(message_pb2.SEND_OUTCOME_QUEUED, 8, 1_500, 1)
+    result.add_device("phone", limits.NUMBER_MAX)
+    result.add_device(DEVICE, None, USER)
+    result.again().tell_service(told := message_pb2.SendMessageResponse(), "bob")
+    assert (told.duplicate, told.header.revision, told.accept_time.ToMilliseconds()) == (True, 8, 1_500)
+    assert list(told.device_results) == [
+        message_pb2.DeviceResult(user_id="bob", device_id="phone", seq=limits.NUMBER_MAX),
+        message_pb2.DeviceResult(user_id=USER, device_id=DEVICE, queue_full=True),
+    ]
+    among_puts = ListResult((Answer(7, PLAIN_PUT), Answer(7, result), Answer(8, PLAIN_PUT)))
+    for answer in (Answer(8, result), Answer(8, among_puts)):
+        assert decode_answer(encode_answer(answer)) == answer
+        assert tells_of_users(encode_answer(answer), before=9) == 8
