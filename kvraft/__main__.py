@@ -10,7 +10,7 @@ from kvraft import signals
 
 def main() -> None:
     """Runs the command line, and ends with its exit code."""
-    signals.handle(reloads=sys.argv[1:2] == ["serve"])
+    signals.handle(reloads=sys.argv[1:2] in (["serve"], ["gateway"]))
     # gRPC's core writes lines of its own to stderr, between ours, and waits until they are taken; what they
     # say comes as exceptions too.
     os.environ["GRPC_VERBOSITY"] = "NONE"

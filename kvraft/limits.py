@@ -76,3 +76,5 @@ PRINCIPAL_ROLES_MAX = 20
 NAME_BYTES_MAX = 64
 """Of a role or principal."""
 TOKEN_DAYS_MAX = 366
+BATCH_CALL_MAX = 128
+"""Calls of one BatchCall."""

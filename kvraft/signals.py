@@ -4,8 +4,8 @@
     the first               the stop that was asked for with `on_stop` begins
     the second              the process ends at once, with 128 and the signal's number as its exit code
 
-but of a node SIGHUP is what was asked for with `on_reload`, where no terminal can have ended. One that comes
-before is remembered.
+but of a node or gateway SIGHUP is what was asked for with `on_reload`, where no terminal can have ended. One
+that comes before is remembered.
 
 The first process of a container has no defaults: a signal for which it has no handler yet is lost. So this
 stands before whatever takes long to import. SIGHUP stays ignored where it was, as under `nohup`; SIGPIPE is

@@ -36,6 +36,9 @@ _FLAGS = (
     click.option("--tls-cert-file", type=_file, help="Certificate for callers: HTTPS alone is served."),
     click.option("--tls-key-file", type=_file, help="Its key."),
     click.option(
+        "--tls-client-ca-file", type=_file, help="Callers must show a certificate of this authority."
+    ),
+    click.option(
         "--timeout",
         "timeout_s",
         type=click.FloatRange(0.1, 600),
@@ -68,6 +71,7 @@ class WebSettings:
     key_file: Path | None
     tls_cert_file: Path | None
     tls_key_file: Path | None
+    tls_client_ca_file: Path | None
     timeout_s: float
     connections_max: int
     log_level: LogLevel
@@ -80,6 +84,13 @@ class WebSettings:
         if self.ca_file is None:
             return None
         return TlsFiles(ca_file=self.ca_file, cert_file=self.cert_file, key_file=self.key_file)
+
+    @property
+    def shown(self) -> TlsFiles:
+        """Of the links of callers; none of the files, if these are plaintext."""
+        return TlsFiles(
+            ca_file=self.tls_client_ca_file, cert_file=self.tls_cert_file, key_file=self.tls_key_file
+        )
 
 
 def web_flags(listen: str) -> Callable[[CommandT], CommandT]:
@@ -104,6 +115,8 @@ def begin(settings: WebSettings) -> None:
         refuse(f"--listen: {error}")
     if (settings.tls_cert_file is None) != (settings.tls_key_file is None):
         refuse("--tls-cert-file and --tls-key-file belong together")
+    if settings.tls_cert_file is None and settings.tls_client_ca_file is not None:
+        refuse("--tls-client-ca-file needs --tls-cert-file and --tls-key-file")
     if settings.tls_cert_file is None and not settings.insecure and not is_loopback(settings.listen):
         refuse(
             f"--listen {settings.listen} can be reached from other machines, and tokens would travel in "

@@ -1,50 +1,83 @@
-"""h2corn under `kvraft gateway` and `kvraft console`: HTTP/1.1 and HTTP/2 over one port."""
+"""h2corn under `kvraft gateway` and `kvraft console`: HTTP/1.1 and HTTP/2 over one port.
+
+h2corn reads its certificate once. So a new one gets a new server on the same socket, and the one before
+finishes what it has begun; the application outlives them all.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Protocol
 
+import structlog
 import uvloop
 from h2corn import Config, Server
-from starlette.types import ASGIApp
+from starlette.types import ASGIApp, Message
 
 from kvraft import addresses, exit_codes, signals
 from kvraft.heap import collect_rarely
 from kvraft.limits import REQUEST_BYTES_MAX
+from kvraft.tls.files import TlsError, WatchedFiles
+from kvraft.tls.renewal import until_renewed
 from kvraft.usage import refuse
 from kvraft.web import STOP_GRACE_S, WebSettings
 
 STREAMS_PER_CONNECTION = 1_024
 """As nodes have it."""
+_GOAWAY_S = 0.5
+"""For callers to hear that a server takes nothing new, so that they come again to the next one."""
 _KEEPALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 2}
 """Seconds, and probes: a caller whose machine is gone is not waited for. (macOS has not all of them.)"""
 
-Stop = Callable[[], Awaitable[None]]
-"""Ends what goes on for as long as callers stay, which nobody could wait for."""
+_log = structlog.get_logger(__name__)
 
 
-def serve(app: ASGIApp, settings: WebSettings, stop: Stop | None = None) -> None:
+class Control(Protocol):
+    """An application that has streams, and a file to read again."""
+
+    async def stop(self) -> None:
+        """Ends what goes on for as long as callers stay, which nobody could wait for."""
+
+    def let_go(self) -> None:
+        """Ends the same, and goes on serving."""
+
+    def reload(self) -> None:
+        """Does what SIGHUP asks for."""
+
+
+def serve(app: ASGIApp, settings: WebSettings, control: Control | None = None) -> None:
     """Serves until a signal; ends the process if it cannot."""
     try:
+        shown = WatchedFiles(settings.shown)
         listening = addresses.listen(settings.listen)
+    except TlsError as error:
+        refuse(str(error))
     except addresses.AddressError as error:
         refuse(str(error), exit_codes.ADDRESS_IN_USE)
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # its connections inherit it
     for name, value in _KEEPALIVE.items():
         if hasattr(socket, name):
             listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-    config = Config(
+    collect_rarely()
+    uvloop.run(_serve(app, settings, listening, shown, control))
+
+
+def _config(settings: WebSettings, listening: socket.socket) -> Config:
+    return Config(
         bind=(f"fd://{listening.fileno()}",),
         certfile=settings.tls_cert_file,
         keyfile=settings.tls_key_file,
+        ca_certs=settings.tls_client_ca_file,
+        cert_reqs="none" if settings.tls_client_ca_file is None else "required",
         grpc=True,
         runtime_threads=1,  # Python's own thread is the busy one
         proxy_headers=True,  # of one on this machine: whether it encrypts
         access_log=False,
         log_format=settings.log_format,
-        lifespan="on",
+        lifespan="off",
         limit_connections=settings.connections_max,
         max_concurrent_streams=STREAMS_PER_CONNECTION,
         h2_initial_stream_window_size=REQUEST_BYTES_MAX,
@@ -52,18 +85,70 @@ def serve(app: ASGIApp, settings: WebSettings, stop: Stop | None = None) -> None
         websocket_max_message_size=REQUEST_BYTES_MAX,
         timeout_graceful_shutdown=STOP_GRACE_S,
     )
-    collect_rarely()
-    uvloop.run(_serve(Server(app, config), stop))
 
 
-async def _serve(server: Server, stop: Stop | None) -> None:
+async def _serve(
+    app: ASGIApp,
+    settings: WebSettings,
+    listening: socket.socket,
+    shown: WatchedFiles,
+    control: Control | None,
+) -> None:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     signals.on_stop(lambda: loop.call_soon_threadsafe(stopped.set))
-    serving = asyncio.create_task(server.serve())
-    asked = asyncio.create_task(stopped.wait())
-    await asyncio.wait((serving, asked), return_when=asyncio.FIRST_COMPLETED)
-    asked.cancel()
-    if stop is not None:
-        await stop()
-    server.shutdown()
-    await serving
+    if control is not None:
+        signals.on_reload(lambda: loop.call_soon_threadsafe(control.reload))
+
+    server: Server
+
+    async def start() -> Server:
+        new = Server(app, _config(settings, listening))
+        serving = asyncio.create_task(new.serve())
+        try:
+            await new.wait_started()
+        except BaseException:
+            serving.cancel()
+            await asyncio.gather(serving, return_exceptions=True)
+            raise
+        tasks.create_task(asyncio.wait_for(serving, None))  # from now on its failure is that of the process
+        return new
+
+    async def renew() -> None:
+        nonlocal server
+        while True:
+            await until_renewed("callers", shown)
+            try:
+                before, server = server, await start()
+            except (OSError, ValueError) as error:
+                _log.error("certificate refused; the one before stays in use", error=str(error))
+                continue
+            before.shutdown()
+            await asyncio.sleep(_GOAWAY_S)
+            if control is not None:
+                control.let_go()
+
+    async with _living(app), asyncio.TaskGroup() as tasks:
+        server = await start()
+        renewing = tasks.create_task(renew())
+        await stopped.wait()
+        renewing.cancel()
+        if control is not None:
+            await control.stop()
+        server.shutdown()
+        listening.close()
+
+
+@asynccontextmanager
+async def _living(app: ASGIApp) -> AsyncIterator[None]:
+    """Tells the application when it begins and ends: ASGI's lifespan."""
+    told, said = asyncio.Queue[Message](), asyncio.Queue[Message]()
+
+    async def live() -> None:
+        await app({"type": "lifespan", "asgi": {"version": "3.0"}}, told.get, said.put)
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(live())
+        told.put_nowait({"type": "lifespan.startup"})
+        await said.get()
+        yield
+        told.put_nowait({"type": "lifespan.shutdown"})

@@ -7,7 +7,6 @@ from typing import Any
 import click
 
 from kvraft.addresses import AddressError
-from kvraft.tls.files import TlsFiles
 from kvraft.usage import refuse
 from kvraft.web import WebSettings, begin, web_flags
 
@@ -42,13 +41,12 @@ def etcd(*, advertised: tuple[str, ...], **flags: Any) -> None:
     scheme = "https" if is_encrypted else "http"
 
     async def run() -> None:
-        shown = TlsFiles(cert_file=settings.tls_cert_file, key_file=settings.tls_key_file)
         server = EtcdServer(
             Backend(settings.endpoints, settings.tls, settings.timeout_s),
             advertised or (f"{scheme}://{settings.listen}",),
             connections_max=settings.connections_max,
         )
-        await server.run(settings.listen, PortCredentials(shown) if is_encrypted else None)
+        await server.run(settings.listen, PortCredentials(settings.shown) if is_encrypted else None)
 
     try:
         uvloop.run(run())

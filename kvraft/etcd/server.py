@@ -28,7 +28,7 @@ from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
 from kvraft.gateway.backend import Backend
 from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.tls.credentials import PortCredentials
-from kvraft.tls.files import TlsError
+from kvraft.tls.renewal import LOOK_INTERVAL_S, renew
 from kvraft.wire.servers import SERVER_OPTIONS, listen
 from kvraft.wire.status import unexpected
 
@@ -65,8 +65,6 @@ _WAITING_MAX = 16
 _NO_LIMIT = -1
 _STOP_GRACE_S = 2.0
 """How long calls that are under way may take once the process is to end. Watches do not end by themselves."""
-_LOOK_INTERVAL_S = 10.0
-"""How often the certificate's files are looked at."""
 _KINDS: dict[tuple[bool, bool], Callable[..., grpc.RpcMethodHandler[Any, Any]]] = {
     (False, False): grpc.unary_unary_rpc_method_handler,
     (False, True): grpc.unary_stream_rpc_method_handler,
@@ -110,10 +108,10 @@ class EtcdServer:
             _log.info("serving etcd's protocol", address=address)
             while not stopping.is_set():
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_LOOK_INTERVAL_S):
+                    async with asyncio.timeout(LOOK_INTERVAL_S):
                         await stopping.wait()
                 if credentials is not None:
-                    _renew(credentials)
+                    renew("callers", credentials)
 
     @asynccontextmanager
     async def serving(self, address: str, credentials: PortCredentials | None = None) -> AsyncIterator[None]:
@@ -163,13 +161,6 @@ class EtcdServer:
             requires_leader=metadata.get("hasleader") == "true",
             advertised=self._advertised,
         )
-
-
-def _renew(credentials: PortCredentials) -> None:
-    try:
-        credentials.renew()
-    except TlsError as error:
-        _log.warning("the certificate was not renewed", error=str(error))
 
 
 async def _send_all(serve: Callable[..., Awaitable[None]], context: _Context) -> None:

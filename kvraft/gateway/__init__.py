@@ -9,6 +9,7 @@ which go through; the gateway has no rights by itself.
     transcoding   from HTTP to the messages of the contract, and back
     reading       JSON that callers write
     backend       asks the cluster, for each caller apart
+    batch_calls   gathers what no pipeline carries
     cache         keys in memory, for reads that take old values
     streams       events that go on until the caller leaves
     changes       of keys, and how far one was told

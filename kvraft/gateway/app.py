@@ -6,21 +6,25 @@ import asyncio
 import time
 from contextlib import suppress
 
+import structlog
 from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Scope, Send
 from starlette.websockets import WebSocket
 
 from kvraft.addresses import listen
+from kvraft.client.wire import tracing
 from kvraft.errors import shutting_down
 from kvraft.gateway import metrics, relay, sockets, unary
 from kvraft.gateway.backend import Backend
 from kvraft.gateway.grpc_frames import is_grpc, refuse
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.policy import read_policy
+from kvraft.gateway.policy import Policy, read_policy
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.operations import names_of_rpcs
 from kvraft.web import STOP_GRACE_S
+
+_log = structlog.get_logger(__name__)
 
 
 class Gateway:
@@ -42,8 +46,11 @@ class Gateway:
             if scope["type"] == "websocket":
                 socket = WebSocket(scope, receive, send)
                 await sockets.serve(self._backend, self._streams, socket, self._settings.origins)
+            elif b"traceparent" in (headers := dict(scope["headers"])):
+                with tracing.passing_on(headers[b"traceparent"].decode("latin-1")):
+                    await self._respond(scope, headers, receive, send)
             else:
-                await self._respond(scope, receive, send)
+                await self._respond(scope, headers, receive, send)
         except (OSError, ClientDisconnect):
             pass  # the caller has gone
 
@@ -53,9 +60,21 @@ class Gateway:
             async with asyncio.timeout(STOP_GRACE_S):
                 await self._streams.end_all()
 
-    async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
+    def let_go(self) -> None:
+        """Ends the streams that are open, whose callers come again."""
+        self._streams.end_present()
+
+    def reload(self) -> None:
+        """Reads the policy again. If anything is wrong with it, all stays as it is."""
+        try:
+            self._backend.follow(_policy_of(self._settings))
+        except ValueError as error:
+            _log.error("not reloaded", error=str(error))
+        else:
+            _log.info("reloaded")
+
+    async def _respond(self, scope: Scope, headers: unary.Headers, receive: Receive, send: Send) -> None:
         """Answers a request, and counts it."""
-        headers = dict(scope["headers"])
         is_call = is_grpc(headers)
         rpc = unary.unary_methods().get(scope["path"])
         if rpc is None or not is_call or self._streams.is_stopping:
@@ -94,8 +113,12 @@ class Gateway:
         await send({"type": "lifespan.shutdown.complete"})
 
 
+def _policy_of(settings: GatewaySettings) -> Policy:
+    return Policy() if settings.policy_file is None else read_policy(settings.policy_file)
+
+
 def application(settings: GatewaySettings) -> Gateway:
     """Returns what serves HTTP. Raises ValueError, TlsError."""
-    policy = None if settings.policy_file is None else read_policy(settings.policy_file)
+    policy = _policy_of(settings)
     cached = [prefix.encode() for prefix in settings.cached]
     return Gateway(Backend(settings.endpoints, settings.tls, settings.timeout_s, policy, cached), settings)

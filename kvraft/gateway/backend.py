@@ -1,7 +1,7 @@
 """The cluster behind the gateway, for each caller apart: a call shows what its caller has shown.
 
 Writes and reads of single keys travel together with others of the same caller, as those of the library do.
-The rest are calls of their own. gRPC shares the connections of all.
+All else about data is gathered too (`batch_calls`). gRPC shares the connections of all.
 """
 
 from __future__ import annotations
@@ -29,10 +29,11 @@ from kvraft.client.wire.leader import Leader
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.client.wire.status import error_of_attempt
+from kvraft.gateway.batch_calls import BatchCalls
 from kvraft.gateway.cache import Cache, Totals
 from kvraft.gateway.policy import Allowance, Policy
 from kvraft.limits import REQUEST_BYTES_MAX
-from kvraft.operations import carried
+from kvraft.operations import carried, operations
 from kvraft.reasons import Reason
 from kvraft.tls.files import TlsFiles
 from kvraft.v1 import cluster_pb2, common_pb2, kv_pb2, lease_pb2, message_pb2, pipeline_pb2, user_data_pb2
@@ -156,6 +157,7 @@ class Caller:
         self._ways: list[Way] = []
         self._leader = Leader(failover)
         self._pipeline = Pipeline(failover, self._leader, registers=registers)
+        self._batch_calls: dict[Endpoint, BatchCalls] = {}
         self.under_way = 0
 
     async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
@@ -168,9 +170,9 @@ class Caller:
                 if not request.min_revision:
                     return await self._get(request, timeout_s)
             place = _places().get(type(request))
-            if place is not None and _travels_with_others(request):
+            if place is not None and _fits_pipeline(request):
                 return await self._write(method, place, request, timeout_s)
-            return await self._alone(method, request, timeout_s)
+            return await self._attempt(method, request, timeout_s)
         finally:
             self.under_way -= 1
 
@@ -201,19 +203,24 @@ class Caller:
             response.lease.create_revision = revision
         return response  # type: ignore[no-any-return]
 
-    async def _alone(self, method: MethodDescriptor, request: Any, timeout_s: float | None) -> Message:
-        """Asks for what does not travel with others."""
-        known = method_of(method)
+    async def _attempt(self, method: MethodDescriptor, request: Any, timeout_s: float | None) -> Message:
+        """Asks for what no pipeline carries."""
+        known: Method[Message] = method_of(method)
         if _is_ephemeral(request):
-            handed_over: Message = await self._leader.call(known, request)
-            return handed_over
+            return await self._leader.call(known, request)
         if isinstance(request, cluster_pb2.StatusRequest):
-            return await self._status(known, request)
+            return await self._status(method_of(method), request)
         has_key = bool(getattr(request, "request_id", None) and request.request_id.idempotency_key)
         failover = self.failover if timeout_s is None else self.failover.with_timeout(timeout_s)
         attempts = failover.attempts(repeatable=has_key or known.is_repeatable)
-        answer: Message = await attempts.call(known, request)
-        return answer
+        if _is_gathered(request):
+            return await attempts.call(known, request, self._batch_calls_to)
+        return await attempts.call(known, request)
+
+    def _batch_calls_to(self, endpoint: Endpoint) -> BatchCalls:
+        if endpoint not in self._batch_calls:
+            self._batch_calls[endpoint] = BatchCalls(endpoint)
+        return self._batch_calls[endpoint]
 
     async def _status(
         self, method: Method[cluster_pb2.StatusResponse], request: cluster_pb2.StatusRequest
@@ -272,6 +279,8 @@ class Caller:
         """Ends what is under way."""
         await self._cache.close()
         await self._pipeline.close()
+        for batch_calls in list(self._batch_calls.values()):
+            await batch_calls.close()
         await self._leader.close()
         await self.failover.close()
         for way in self._ways:
@@ -300,26 +309,30 @@ class Backend:
     async def caller(self, token: str, method: str = "") -> Caller:
         """Returns whoever shows this token; an empty one: nobody in particular. `method`: what they ask
         for. Raises Unauthenticated, and what `Allowance` raises."""
-        caller = await self._known(token)
+        caller = self._callers.get(token) or await self._welcome(token)
+        self._callers.move_to_end(token)
         caller.allowance.take(method)
         return caller
 
-    async def _known(self, token: str) -> Caller:
-        caller = self._callers.get(token)
-        if caller is None:
-            is_end_user = token.count(".") == 2  # signed (RFC 7519)
-            try:
-                caller = self._new(token, registers=not is_end_user)
-            except ValueError as error:
-                raise Unauthenticated(str(error), reason="CREDENTIALS_INVALID") from None
-            idle = self._longest_idle() if len(self._callers) > CALLERS_MAX else None
-            self._callers[token] = caller
-            if idle is not None:
-                with caller.busy():
-                    # Who asks may go meanwhile, which cancels this.
-                    await asyncio.shield(self._callers.pop(idle).close())
-        self._callers.move_to_end(token)
+    async def _welcome(self, token: str) -> Caller:
+        is_end_user = token.count(".") == 2  # signed (RFC 7519)
+        try:
+            caller = self._new(token, registers=not is_end_user)
+        except ValueError as error:
+            raise Unauthenticated(str(error), reason="CREDENTIALS_INVALID") from None
+        idle = self._longest_idle() if len(self._callers) > CALLERS_MAX else None
+        self._callers[token] = caller
+        if idle is not None:
+            with caller.busy():
+                # Who asks may go meanwhile, which cancels this.
+                await asyncio.shield(self._callers.pop(idle).close())
         return caller
+
+    def follow(self, policy: Policy) -> None:
+        """Holds every request to another policy from now on."""
+        self.policy = policy
+        for caller in self._callers.values():
+            caller.allowance = policy.allowance()
 
     @property
     def callers(self) -> int:
@@ -364,13 +377,19 @@ async def find_serving(failover: Failover) -> bool:
     return answers
 
 
-def _travels_with_others(request: Any) -> bool:
-    """Returns whether a write can, and need not be a call of its own."""
+def _fits_pipeline(request: Any) -> bool:
+    """Returns whether a write can be one of a batch that has the gateway's number."""
     return (
         not request.HasField("request_id")
         and not _is_ephemeral(request)
         and request.ByteSize() <= TOGETHER_BYTES_MAX
     )
+
+
+def _is_gathered(request: Message) -> bool:
+    """Returns whether it is about data, and answered soon: nobody can take back a single call of a batch."""
+    waits = isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait")
+    return not waits and not operations()[type(request)].resource
 
 
 def _is_ephemeral(request: Any) -> bool:

@@ -60,4 +60,4 @@ def gateway(*, stop_at_eof: bool, **flags: Any) -> None:
         refuse(str(error))
     except AddressError as error:
         refuse(str(error), exit_codes.ADDRESS_IN_USE)
-    serve(app, settings, app.stop)
+    serve(app, settings, app)

@@ -35,12 +35,16 @@ class OpenStreams:
             if not self._ends:
                 self._none_left.set()
 
-    async def end_all(self) -> None:
-        """Ends them, and those that are opened from now on, and waits until their callers were told."""
-        self.is_stopping = True
+    def end_present(self) -> None:
+        """Ends those that are open."""
         for end in self._ends:
             if not end.done():
                 end.set_result(None)
+
+    async def end_all(self) -> None:
+        """Ends them, and those that are opened from now on, and waits until their callers were told."""
+        self.is_stopping = True
+        self.end_present()
         while self._ends:
             self._none_left.clear()
             await self._none_left.wait()

@@ -253,6 +253,8 @@ def let_in(origins: Sequence[str], app: ASGIApp) -> ASGIApp:
             "Idempotency-Key",
             "Connect-Protocol-Version",
             "Connect-Timeout-Ms",
+            "traceparent",
+            "tracestate",
         ],
         expose_headers=["ETag", "Retry-After"],
     )

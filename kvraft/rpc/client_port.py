@@ -62,7 +62,7 @@ class ClientPort:
         rooms: dict[str, object] = {
             "KvService": KvServicer(node, headers, reader_timeout_s=reader_timeout_s),
             "ClientService": ClientServicer(node, headers),
-            "PipelineService": PipelineServicer(node, headers, reader_timeout_s=reader_timeout_s),
+            "PipelineService": PipelineServicer(node, headers, self.gate, reader_timeout_s=reader_timeout_s),
             "LeaseService": LeaseServicer(node, headers, writes, reader_timeout_s=reader_timeout_s),
             "SessionService": SessionServicer(node, headers, reader_timeout_s=reader_timeout_s),
             "PrekeyService": PrekeyServicer(node, headers),

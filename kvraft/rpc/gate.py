@@ -19,7 +19,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import grpc
 import grpc.aio
@@ -156,6 +156,12 @@ class Gate(grpc.GenericRpcHandler):
             return self._overladen
         return self._handlers.get(details.method, self._unknown)
 
+    def unary(self, path: str) -> Behavior:
+        """Returns what serves a unary call of the contract that another call carries, or refuses it."""
+        handler: Any = self._handlers.get(path)
+        is_served = handler is not None and not handler.response_streaming and path.startswith("/kvraft.")
+        return cast(Behavior, handler.stream_unary if is_served else self._unknown.stream_stream)
+
     def _refusing(self, error: RequestError) -> grpc.RpcMethodHandler[Any, Any]:
         """Returns the handler of calls that are not served."""
 
@@ -205,10 +211,13 @@ class Gate(grpc.GenericRpcHandler):
         """Returns the handler of a call that answers one request with a stream."""
 
         async def serve(_: object, context: Context) -> None:
-            call = await self._called(context, operation)
-            self.calls.streams.add(call)
-            request = decode(await _read_one(context))
-            admit(operation, request, call)
+            try:
+                call = await self._called(context, operation)
+                self.calls.streams.add(call)
+                request = decode(await _read_one(context))
+                admit(operation, request, call, 1 if operation.access else 0)  # else its parts count
+            except RequestError as refusal:
+                raise _unread(refusal) from None
             if operation.is_audited:
                 await self._audit(operation, request)
             await _send_headers(context)
@@ -223,11 +232,8 @@ class Gate(grpc.GenericRpcHandler):
             try:
                 call = await self._called(context, operation)
                 _enter(operation, None, call)
-            except RequestError as refusal:  # perhaps one that others are told too, amid their streams
-                metadata = {**refusal.metadata, UNREAD: "true"}
-                raise RequestError(
-                    refusal.reason, str(refusal), field=refusal.field, metadata=metadata
-                ) from None
+            except RequestError as refusal:
+                raise _unread(refusal) from None
             self.calls.streams.add(call)
             await _send_headers(context)
             await _answer(behavior(requests, context), context)
@@ -273,6 +279,13 @@ class Gate(grpc.GenericRpcHandler):
                 meter.end(outcome, running)
 
         return letting_go
+
+
+def _unread(refusal: RequestError) -> RequestError:
+    """Returns the refusal of a stream of which nothing was begun. A copy: others may be told the same amid
+    their streams."""
+    metadata = {**refusal.metadata, UNREAD: "true"}
+    return RequestError(refusal.reason, str(refusal), field=refusal.field, metadata=metadata)
 
 
 def _parents_in(context: Context) -> list[str]:

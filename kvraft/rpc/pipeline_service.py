@@ -21,10 +21,11 @@ from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult
 from kvraft.node.serving import Serving
 from kvraft.reasons import Reason
-from kvraft.rpc import pipeline_requests
+from kvraft.rpc import batch_call, pipeline_requests
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.freshness import until_fresh
+from kvraft.rpc.gate import Gate
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.outbox import Outbox
@@ -38,10 +39,16 @@ Context = grpc.aio.ServicerContext[Message, Message]
 class PipelineServicer:
     """Serves the pipelines of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+    def __init__(
+        self, node: Serving, headers: ResponseHeaders, gate: Gate, *, reader_timeout_s: float
+    ) -> None:
         self._node = node
         self._headers = headers
+        self._gate = gate
         self._reader_timeout_s = reader_timeout_s
+
+    async def BatchCall(self, request: pipeline_pb2.BatchCallRequest, context: Context) -> None:
+        await batch_call.serve(self._gate, request, context, self._reader_timeout_s)
 
     async def Pipeline(self, requests: AsyncIterator[pipeline_pb2.PipelineRequest], context: Context) -> None:
         outbox = Outbox()

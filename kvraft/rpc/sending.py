@@ -30,6 +30,14 @@ async def send_held(
     context: grpc.aio.ServicerContext[Message, Message], answer: bytes, reader_timeout_s: float
 ) -> None:
     """Sends what the call holds already, as `send` does."""
+    await write(context, answer, reader_timeout_s)
+    CALL.get().release(len(answer))
+
+
+async def write(
+    context: grpc.aio.ServicerContext[Message, Message], answer: bytes, reader_timeout_s: float
+) -> None:
+    """Sends what others account for, as `send` does."""
     try:
         async with asyncio.timeout(reader_timeout_s):
             await context.write(answer)  # type: ignore[arg-type]
@@ -39,4 +47,3 @@ async def send_held(
     except grpc.aio.InternalError:
         # The call broke before gRPC could cancel this handler.
         raise asyncio.CancelledError from None
-    CALL.get().release(len(answer))

@@ -10,12 +10,11 @@ import structlog
 
 from kvraft.config import ServerConfig
 from kvraft.tls.credentials import CallerCredentials, PortCredentials
-from kvraft.tls.files import TlsError, TlsFiles, check_private
+from kvraft.tls.files import TlsFiles, check_private
+from kvraft.tls.renewal import LOOK_INTERVAL_S, renew
 
 logger = structlog.get_logger(__name__)
 
-LOOK_INTERVAL_S = 2.0
-"""How often the files are looked at."""
 EXPIRING_DAYS = 14
 """A certificate that lives no longer is named."""
 
@@ -54,21 +53,11 @@ class NodeTls:
         while True:
             for link, port in (("clients", self.client_port), ("peers", self.peer_port)):
                 if port is not None:
-                    self._renew(link, port)
+                    renew(link, port)
                     self._warn(link, port.certificate)
-            if self.to_peers is not None and self._renew("to peers", self.to_peers):
+            if self.to_peers is not None and renew("to peers", self.to_peers):
                 redial()
             await asyncio.sleep(LOOK_INTERVAL_S)
-
-    def _renew(self, link: str, credentials: PortCredentials | CallerCredentials) -> bool:
-        try:
-            is_new = credentials.renew()
-        except TlsError as error:
-            logger.error("certificate refused; the one before stays in use", link=link, error=str(error))
-            return False
-        if is_new:
-            logger.info("new certificate", link=link)
-        return is_new
 
     def _warn(self, link: str, certificate: bytes) -> None:
         """Names a certificate that ends soon, once a day in the log."""

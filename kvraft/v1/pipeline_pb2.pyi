@@ -128,3 +128,33 @@ class PipelineError(_message.Message):
     field: str
     refused_positions: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, code: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ..., field: _Optional[str] = ..., refused_positions: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class BatchCallRequest(_message.Message):
+    __slots__ = ("calls",)
+    class Call(_message.Message):
+        __slots__ = ("method", "request", "trace_parent")
+        METHOD_FIELD_NUMBER: _ClassVar[int]
+        REQUEST_FIELD_NUMBER: _ClassVar[int]
+        TRACE_PARENT_FIELD_NUMBER: _ClassVar[int]
+        method: str
+        request: bytes
+        trace_parent: str
+        def __init__(self, method: _Optional[str] = ..., request: _Optional[bytes] = ..., trace_parent: _Optional[str] = ...) -> None: ...
+    CALLS_FIELD_NUMBER: _ClassVar[int]
+    calls: _containers.RepeatedCompositeFieldContainer[BatchCallRequest.Call]
+    def __init__(self, calls: _Optional[_Iterable[_Union[BatchCallRequest.Call, _Mapping]]] = ...) -> None: ...
+
+class BatchCallResponse(_message.Message):
+    __slots__ = ("answers",)
+    class Answer(_message.Message):
+        __slots__ = ("position", "response", "status")
+        POSITION_FIELD_NUMBER: _ClassVar[int]
+        RESPONSE_FIELD_NUMBER: _ClassVar[int]
+        STATUS_FIELD_NUMBER: _ClassVar[int]
+        position: int
+        response: bytes
+        status: bytes
+        def __init__(self, position: _Optional[int] = ..., response: _Optional[bytes] = ..., status: _Optional[bytes] = ...) -> None: ...
+    ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    answers: _containers.RepeatedCompositeFieldContainer[BatchCallResponse.Answer]
+    def __init__(self, answers: _Optional[_Iterable[_Union[BatchCallResponse.Answer, _Mapping]]] = ...) -> None: ...

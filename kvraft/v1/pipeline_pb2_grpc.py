@@ -40,6 +40,11 @@ class PipelineServiceStub:
                 request_serializer=kvraft_dot_v1_dot_pipeline__pb2.PipelineRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_pipeline__pb2.PipelineResponse.FromString,
                 _registered_method=True)
+        self.BatchCall = channel.unary_stream(
+                '/kvraft.v1.PipelineService/BatchCall',
+                request_serializer=kvraft_dot_v1_dot_pipeline__pb2.BatchCallRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_pipeline__pb2.BatchCallResponse.FromString,
+                _registered_method=True)
 
 
 class PipelineServiceServicer:
@@ -57,6 +62,17 @@ class PipelineServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def BatchCall(self, request, context):
+        """Unary calls of any methods, for the price of one. They are served side by side, each
+        as if it had come alone with the headers of this call: its own rights, limits, number
+        or key, and failure. Answers leave as they are ready, and the stream ends behind the
+        last. If it ends before, what was not answered may have been applied, unless the
+        ErrorInfo of its status has `unread`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_PipelineServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -64,6 +80,11 @@ def add_PipelineServiceServicer_to_server(servicer, server):
                     servicer.Pipeline,
                     request_deserializer=kvraft_dot_v1_dot_pipeline__pb2.PipelineRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_pipeline__pb2.PipelineResponse.SerializeToString,
+            ),
+            'BatchCall': grpc.unary_stream_rpc_method_handler(
+                    servicer.BatchCall,
+                    request_deserializer=kvraft_dot_v1_dot_pipeline__pb2.BatchCallRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_pipeline__pb2.BatchCallResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -94,6 +115,33 @@ class PipelineService:
             '/kvraft.v1.PipelineService/Pipeline',
             kvraft_dot_v1_dot_pipeline__pb2.PipelineRequest.SerializeToString,
             kvraft_dot_v1_dot_pipeline__pb2.PipelineResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def BatchCall(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/kvraft.v1.PipelineService/BatchCall',
+            kvraft_dot_v1_dot_pipeline__pb2.BatchCallRequest.SerializeToString,
+            kvraft_dot_v1_dot_pipeline__pb2.BatchCallResponse.FromString,
             options,
             channel_credentials,
             insecure,

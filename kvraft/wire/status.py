@@ -20,6 +20,9 @@ from grpc_status import rpc_status
 from kvraft.errors import RequestError
 from kvraft.reasons import DOMAIN, Reason
 
+DETAILS_TRAILER = "grpc-status-details-bin"
+"""Holds the whole status, a `google.rpc.Status`."""
+
 
 def code_number(reason: Reason) -> int:
     """Returns the number of a reason's gRPC code."""

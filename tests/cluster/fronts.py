@@ -6,11 +6,13 @@ import http.client
 import json
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from pathlib import Path
 from queue import Queue
 from typing import Any
 
@@ -38,7 +40,10 @@ class Answer:
 class Front:
     """A gateway that runs, or what stands before several, and a caller of it."""
 
-    def __init__(self, port: int, process: subprocess.Popen[bytes]) -> None:
+    def __init__(
+        self, port: int, process: subprocess.Popen[bytes], tls: ssl.SSLContext | None = None
+    ) -> None:
+        self.tls = tls
         self.port = port
         self.process = process
 
@@ -49,16 +54,21 @@ class Front:
         except OSError:
             return False
 
+    def connection(self) -> http.client.HTTPConnection:
+        if self.tls is None:
+            return http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE_S)
+        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=PATIENCE_S, context=self.tls)
+
     def ask(self, verb: str, path: str, body: Any = None, headers: Mapping[str, str] | None = None) -> Answer:
         data = json.dumps(body) if isinstance(body, dict) else body
-        with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE_S)) as connection:
+        with closing(self.connection()) as connection:
             connection.request(verb, path, data, dict(headers or {}))
             return Answer(connection.getresponse())
 
     @contextmanager
     def events(self, path: str, last: str = "") -> Iterator[Queue[tuple[str, Any]]]:
         """What `EventSource` would hear: the id and the data of each event."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE_S)
+        connection = self.connection()
         connection.request("GET", path, headers={**EVENTS, **({"Last-Event-ID": last} if last else {})})
         response = connection.getresponse()
         assert response.status == 200
@@ -83,11 +93,20 @@ class Front:
 
 
 @contextmanager
-def front(endpoints: str, *flags: str, command: str = "gateway") -> Iterator[Front]:
+def front(
+    endpoints: str,
+    *flags: str,
+    command: str = "gateway",
+    tls: ssl.SSLContext | None = None,
+    log: Path | None = None,
+) -> Iterator[Front]:
     (port,) = free_ports(1)
     command = [sys.executable, "-m", "kvraft", command, f"--listen=127.0.0.1:{port}", *flags]
-    process = subprocess.Popen([*command, f"--endpoints={endpoints}"])
-    gateway = Front(port, process)
+    with nullcontext() if log is None else log.open("w") as stderr:
+        process = subprocess.Popen(
+            [*command, f"--endpoints={endpoints}"], stdin=subprocess.DEVNULL, stderr=stderr
+        )
+    gateway = Front(port, process, tls)
     try:
         while not gateway.is_there():
             assert process.poll() is None

@@ -6,9 +6,12 @@ import asyncio
 import signal
 from pathlib import Path
 
+import grpc.aio
 import pytest
 
+from kvraft.v1 import kv_pb2, kv_pb2_grpc
 from tests.cluster.collector import Collector, Span
+from tests.cluster.fronts import front
 from tests.cluster.harness import Cluster, run
 
 pytestmark = pytest.mark.slow
@@ -55,3 +58,31 @@ def test_a_send_is_followed_from_the_call_to_every_disk(tmp_path: Path) -> None:
     assert sum(span.name.startswith("replicate to node") for span in spans) == 2
     assert any(span.name == "Status" and span.origin != "client" for span in spans)
     assert all(span.began_ns <= span.ended_ns for span in spans)
+
+
+def test_a_trace_goes_through_a_gateway_whichever_way_its_call_takes(tmp_path: Path) -> None:
+    def traced(number: int, flags: str = "01") -> tuple[tuple[str, str]]:
+        return (("traceparent", f"00-{number:032x}-{number:016x}-{flags}"),)
+
+    async def story(collector: Collector) -> None:
+        flags = [f"--tracing-endpoint={collector.url}", "--tracing-ratio=0"]
+        async with Cluster(tmp_path, nodes=1, flags=flags) as cluster:
+            await cluster.leader()
+            with front(cluster.members[1].client_address) as gateway:
+                async with grpc.aio.insecure_channel(f"127.0.0.1:{gateway.port}") as channel:
+                    kv = kv_pb2_grpc.KvServiceStub(channel)
+                    await kv.Get(kv_pb2.GetRequest(key=b"a"), metadata=traced(1))
+                    await kv.Put(kv_pb2.PutRequest(key=b"a"), metadata=traced(2, "00"))
+                    await asyncio.gather(
+                        *(kv.Range(kv_pb2.RangeRequest(), metadata=traced(n)) for n in range(3, 23))
+                    )
+                assert gateway.ask("PUT", "/v1/keys/a", "", dict(traced(23))).status == 200
+                assert gateway.ask("GET", "/v1/keys", None, {"traceparent": "\xfc"}).status == 200
+            cluster.signal(1, signal.SIGTERM)
+            assert await cluster.ended(1) == 0
+
+    with Collector() as collector:
+        asyncio.run(story(collector))
+    calls = [span for span in collector.spans if span.name[0].isupper()]
+    assert sorted(span.name for span in calls) == ["Pipeline.reads", "Pipeline.writes", *["Range"] * 20]
+    assert len({span.trace_id for span in calls}) == len(calls)

@@ -62,7 +62,8 @@ def test_a_row_says_everything_once_and_nothing_that_is_not_so(
         assert last in OWNERS
     is_carrier = not row.access
     assert [bool(row.owners), bool(row.resource), is_carrier].count(True) == 1
-    assert not is_carrier or any(parts(message.DESCRIPTOR)), "it carries no operations"
+    is_of_calls = row.name == "BatchCall"  # of any methods, and so encoded
+    assert not is_carrier or is_of_calls or any(parts(message.DESCRIPTOR)), "it carries no operations"
     if row.access in (operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE):
         assert row.changes_state == (row.access == operation_pb2.ACCESS_WRITE)
 

@@ -41,6 +41,12 @@ class Route(Protocol):
         ...
 
 
+class Way(Protocol):
+    """Takes an attempt to an endpoint, as that does itself."""
+
+    async def unary(self, method: Method[ResponseT], request: Message, timeout_s: float) -> ResponseT: ...
+
+
 class Attempts:
     """The attempts of a call, or of a stream that goes on at another node:
 
@@ -110,12 +116,17 @@ class Attempts:
         self._pacing = self._new_pacing()
         self._maybe_applied = False
 
-    async def call(self, method: Method[ResponseT], request: Message) -> ResponseT:
+    async def call(
+        self,
+        method: Method[ResponseT],
+        request: Message,
+        way_to: Callable[[Endpoint], Way] = lambda endpoint: endpoint,
+    ) -> ResponseT:
         """Sends a request until it is answered. Raises KvraftError."""
         while True:
             endpoint = await self.next()
             try:
-                return await endpoint.unary(method, request, self.time_s)
+                return await way_to(endpoint).unary(method, request, self.time_s)
             except grpc.aio.AioRpcError as status:
                 self.failed(error_of_attempt(status, method, endpoint.address))
 

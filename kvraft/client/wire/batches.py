@@ -214,7 +214,7 @@ class ReadBatch(Batch):
 
 
 def _parents_of(calls: Sequence[Call[Any]]) -> list[str]:
-    return [tracing.parent_of(call.span) for call in calls if call.span is not None]
+    return [call.span.parent for call in calls if call.span is not None]
 
 
 def _position(field: str, prefix: str) -> int | None:

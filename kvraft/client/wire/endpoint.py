@@ -71,19 +71,19 @@ class Endpoint:
         headers, span = self._links.headers, tracing.begin(method.name)
         if span is None:
             return await answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
-        headers = (*headers, ("traceparent", tracing.parent_of(span)))
+        headers = (*headers, ("traceparent", span.parent))
         try:
             return await answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
         finally:
             span.end()
 
     def stream(
-        self, method: Method[ResponseT], request: Message
+        self, method: Method[ResponseT], request: Message, timeout_s: float | None = None
     ) -> grpc.aio.UnaryStreamCall[Message, ResponseT]:
-        """Without a deadline: the reader sets one for each page."""
+        """Without `timeout_s` it has no deadline: the reader sets one for each page."""
         channel = self._connected()
         call = channel.unary_stream(method.path, serialize, method.parse)(
-            request, metadata=self._links.headers
+            request, timeout=timeout_s, metadata=self._links.headers
         )
         self._streams.add(call)
         call.add_done_callback(partial(_let_go, channel))
@@ -169,13 +169,14 @@ async def answer(call: Awaitable[AnswerT], timeout_s: float) -> AnswerT:
         async with asyncio.timeout(timeout_s):
             return await call
     except TimeoutError:
-        raise _failed(grpc.StatusCode.DEADLINE_EXCEEDED, "nothing came in time") from None
+        raise failed(grpc.StatusCode.DEADLINE_EXCEEDED, "nothing came in time") from None
     except asyncio.CancelledError:
         task = asyncio.current_task()
         if task is None or task.cancelling():
             raise
-        raise _failed(grpc.StatusCode.UNAVAILABLE, "the call was cancelled in this process") from None
+        raise failed(grpc.StatusCode.UNAVAILABLE, "the call was cancelled in this process") from None
 
 
-def _failed(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
-    return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details)
+def failed(code: grpc.StatusCode, details: str, *trailers: tuple[str, bytes]) -> grpc.aio.AioRpcError:
+    """Returns a status that gRPC has not made."""
+    return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(*trailers), details)

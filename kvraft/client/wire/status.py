@@ -148,7 +148,7 @@ def error_of_batch(
         violations=(FieldViolation(field, problem),) if field else (),
     )
     return _error(
-        _CODES.get(error.code, grpc.StatusCode.UNKNOWN),
+        CODES.get(error.code, grpc.StatusCode.UNKNOWN),
         text,
         details,
         call=call,
@@ -213,7 +213,7 @@ _REFUSALS: dict[grpc.StatusCode, type[RefusedError]] = {
     grpc.StatusCode.OUT_OF_RANGE: OutOfRange,
     grpc.StatusCode.UNAUTHENTICATED: Unauthenticated,
 }
-_CODES: dict[int, grpc.StatusCode] = {code.value[0]: code for code in grpc.StatusCode}
+CODES: dict[int, grpc.StatusCode] = {code.value[0]: code for code in grpc.StatusCode}
 
 _OUTCOME_CODES = frozenset(
     {

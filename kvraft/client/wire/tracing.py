@@ -1,31 +1,54 @@
 """Spans of calls, for programs that trace themselves with OpenTelemetry: nothing of it is imported here.
 
 A call has a span if that of its caller is recorded, and nodes that trace go on with it (docs/monitoring.md).
+A gateway has no spans of its own, and passes on those of its callers.
 """
 
 from __future__ import annotations
 
+import re
 import sys
-from typing import Any, Protocol
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import NamedTuple
+
+_RECORDED = re.compile(r"00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f][13579bdf]")
+_PASSED_ON: ContextVar[Sequence[str]] = ContextVar("trace_parent", default=())
 
 
-class Span(Protocol):
-    """One of OpenTelemetry's."""
+class Span(NamedTuple):
+    """Of a call."""
 
-    def end(self) -> None: ...
-    def get_span_context(self) -> Any: ...
+    parent: str
+    """What names it to others: a W3C trace parent."""
+    end: Callable[[], None]
 
 
 def begin(name: str) -> Span | None:
     """Begins the span of a call; None: nobody traces it."""
+    if passed := _PASSED_ON.get():
+        return Span(passed[0], lambda: None)
     trace = sys.modules.get("opentelemetry.trace")
     if trace is None or not trace.get_current_span().is_recording():
         return None
-    span: Span = trace.get_tracer("kvraft").start_span(name, kind=trace.SpanKind.CLIENT)
-    return span
-
-
-def parent_of(span: Span) -> str:
-    """Returns what names a span to others: a W3C trace parent."""
+    span = trace.get_tracer("kvraft").start_span(name, kind=trace.SpanKind.CLIENT)
     context = span.get_span_context()
-    return f"00-{context.trace_id:032x}-{context.span_id:016x}-01"
+    return Span(f"00-{context.trace_id:032x}-{context.span_id:016x}-01", span.end)
+
+
+@contextmanager
+def passing_on(parent: str) -> Iterator[None]:
+    """Makes the calls of this task belong to the span of somebody else, if it is one that is recorded."""
+    passed = [parent] if _RECORDED.fullmatch(parent) else []
+    before = _PASSED_ON.set(passed)
+    try:
+        yield
+    finally:
+        passed.clear()  # also for tasks that were begun meanwhile, and go on for others
+        _PASSED_ON.reset(before)
+
+
+def passed_on() -> str:
+    """Returns the trace parent that is passed on; empty: none."""
+    return "".join(_PASSED_ON.get())

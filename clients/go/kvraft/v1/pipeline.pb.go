@@ -931,6 +931,258 @@ func (x *PipelineError) GetRefusedPositions() []uint32 {
 	return nil
 }
 
+// Request of BatchCall.
+type BatchCallRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 128; together at most 4 MiB.
+	Calls         []*BatchCallRequest_Call `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchCallRequest) Reset() {
+	*x = BatchCallRequest{}
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchCallRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchCallRequest) ProtoMessage() {}
+
+func (x *BatchCallRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchCallRequest.ProtoReflect.Descriptor instead.
+func (*BatchCallRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_pipeline_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *BatchCallRequest) GetCalls() []*BatchCallRequest_Call {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+// Response of BatchCall: the answers that are ready.
+type BatchCallResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of completion.
+	Answers       []*BatchCallResponse_Answer `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchCallResponse) Reset() {
+	*x = BatchCallResponse{}
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchCallResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchCallResponse) ProtoMessage() {}
+
+func (x *BatchCallResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchCallResponse.ProtoReflect.Descriptor instead.
+func (*BatchCallResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_pipeline_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *BatchCallResponse) GetAnswers() []*BatchCallResponse_Answer {
+	if x != nil {
+		return x.Answers
+	}
+	return nil
+}
+
+// A unary call.
+type BatchCallRequest_Call struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its path, as in "/kvraft.v1.KvService/Range".
+	Method string `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`
+	// Its request, encoded.
+	Request []byte `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	// Its header `traceparent`, if it is traced.
+	TraceParent   string `protobuf:"bytes,3,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchCallRequest_Call) Reset() {
+	*x = BatchCallRequest_Call{}
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchCallRequest_Call) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchCallRequest_Call) ProtoMessage() {}
+
+func (x *BatchCallRequest_Call) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchCallRequest_Call.ProtoReflect.Descriptor instead.
+func (*BatchCallRequest_Call) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_pipeline_proto_rawDescGZIP(), []int{8, 0}
+}
+
+func (x *BatchCallRequest_Call) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *BatchCallRequest_Call) GetRequest() []byte {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *BatchCallRequest_Call) GetTraceParent() string {
+	if x != nil {
+		return x.TraceParent
+	}
+	return ""
+}
+
+// What became of one call.
+type BatchCallResponse_Answer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Of the call in the request, from 0.
+	Position uint32 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`
+	// Either.
+	//
+	// Types that are valid to be assigned to Outcome:
+	//
+	//	*BatchCallResponse_Answer_Response
+	//	*BatchCallResponse_Answer_Status
+	Outcome       isBatchCallResponse_Answer_Outcome `protobuf_oneof:"outcome"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchCallResponse_Answer) Reset() {
+	*x = BatchCallResponse_Answer{}
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchCallResponse_Answer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchCallResponse_Answer) ProtoMessage() {}
+
+func (x *BatchCallResponse_Answer) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchCallResponse_Answer.ProtoReflect.Descriptor instead.
+func (*BatchCallResponse_Answer) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_pipeline_proto_rawDescGZIP(), []int{9, 0}
+}
+
+func (x *BatchCallResponse_Answer) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *BatchCallResponse_Answer) GetOutcome() isBatchCallResponse_Answer_Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
+}
+
+func (x *BatchCallResponse_Answer) GetResponse() []byte {
+	if x != nil {
+		if x, ok := x.Outcome.(*BatchCallResponse_Answer_Response); ok {
+			return x.Response
+		}
+	}
+	return nil
+}
+
+func (x *BatchCallResponse_Answer) GetStatus() []byte {
+	if x != nil {
+		if x, ok := x.Outcome.(*BatchCallResponse_Answer_Status); ok {
+			return x.Status
+		}
+	}
+	return nil
+}
+
+type isBatchCallResponse_Answer_Outcome interface {
+	isBatchCallResponse_Answer_Outcome()
+}
+
+type BatchCallResponse_Answer_Response struct {
+	// Its response, encoded.
+	Response []byte `protobuf:"bytes,2,opt,name=response,proto3,oneof"`
+}
+
+type BatchCallResponse_Answer_Status struct {
+	// Its failure: a google.rpc.Status with its details, encoded.
+	Status []byte `protobuf:"bytes,3,opt,name=status,proto3,oneof"`
+}
+
+func (*BatchCallResponse_Answer_Response) isBatchCallResponse_Answer_Outcome() {}
+
+func (*BatchCallResponse_Answer_Status) isBatchCallResponse_Answer_Outcome() {}
+
 var File_kvraft_v1_pipeline_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_pipeline_proto_rawDesc = "" +
@@ -998,9 +1250,23 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\rmaybe_applied\x18\x04 \x01(\bR\fmaybeApplied\x12$\n" +
 	"\x0eretry_after_ms\x18\x05 \x01(\x04R\fretryAfterMs\x12\x14\n" +
 	"\x05field\x18\x06 \x01(\tR\x05field\x12+\n" +
-	"\x11refused_positions\x18\a \x03(\rR\x10refusedPositions2`\n" +
+	"\x11refused_positions\x18\a \x03(\rR\x10refusedPositions\"\xa7\x01\n" +
+	"\x10BatchCallRequest\x126\n" +
+	"\x05calls\x18\x01 \x03(\v2 .kvraft.v1.BatchCallRequest.CallR\x05calls\x1a[\n" +
+	"\x04Call\x12\x16\n" +
+	"\x06method\x18\x01 \x01(\tR\x06method\x12\x18\n" +
+	"\arequest\x18\x02 \x01(\fR\arequest\x12!\n" +
+	"\ftrace_parent\x18\x03 \x01(\tR\vtraceParent\"\xbb\x01\n" +
+	"\x11BatchCallResponse\x12=\n" +
+	"\aanswers\x18\x01 \x03(\v2#.kvraft.v1.BatchCallResponse.AnswerR\aanswers\x1ag\n" +
+	"\x06Answer\x12\x1a\n" +
+	"\bposition\x18\x01 \x01(\rR\bposition\x12\x1c\n" +
+	"\bresponse\x18\x02 \x01(\fH\x00R\bresponse\x12\x18\n" +
+	"\x06status\x18\x03 \x01(\fH\x00R\x06statusB\t\n" +
+	"\aoutcome2\xb0\x01\n" +
 	"\x0fPipelineService\x12M\n" +
-	"\bPipeline\x12\x1a.kvraft.v1.PipelineRequest\x1a\x1b.kvraft.v1.PipelineResponse\"\x04\xaa\xbb\x18\x00(\x010\x01B3\n" +
+	"\bPipeline\x12\x1a.kvraft.v1.PipelineRequest\x1a\x1b.kvraft.v1.PipelineResponse\"\x04\xaa\xbb\x18\x00(\x010\x01\x12N\n" +
+	"\tBatchCall\x12\x1b.kvraft.v1.BatchCallRequest\x1a\x1c.kvraft.v1.BatchCallResponse\"\x04\xaa\xbb\x18\x000\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (
@@ -1015,76 +1281,84 @@ func file_kvraft_v1_pipeline_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_pipeline_proto_rawDescData
 }
 
-var file_kvraft_v1_pipeline_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_kvraft_v1_pipeline_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_kvraft_v1_pipeline_proto_goTypes = []any{
-	(*PipelineRequest)(nil),       // 0: kvraft.v1.PipelineRequest
-	(*WriteBatch)(nil),            // 1: kvraft.v1.WriteBatch
-	(*WriteCommand)(nil),          // 2: kvraft.v1.WriteCommand
-	(*ReadBatch)(nil),             // 3: kvraft.v1.ReadBatch
-	(*PipelineResponse)(nil),      // 4: kvraft.v1.PipelineResponse
-	(*WriteResult)(nil),           // 5: kvraft.v1.WriteResult
-	(*ReadResult)(nil),            // 6: kvraft.v1.ReadResult
-	(*PipelineError)(nil),         // 7: kvraft.v1.PipelineError
-	(*RequestId)(nil),             // 8: kvraft.v1.RequestId
-	(*PutRequest)(nil),            // 9: kvraft.v1.PutRequest
-	(*DeleteRequest)(nil),         // 10: kvraft.v1.DeleteRequest
-	(*DeleteRangeRequest)(nil),    // 11: kvraft.v1.DeleteRangeRequest
-	(*CompareAndSetRequest)(nil),  // 12: kvraft.v1.CompareAndSetRequest
-	(*BatchWriteRequest)(nil),     // 13: kvraft.v1.BatchWriteRequest
-	(*TxnRequest)(nil),            // 14: kvraft.v1.TxnRequest
-	(*GrantLeaseRequest)(nil),     // 15: kvraft.v1.GrantLeaseRequest
-	(*RevokeLeaseRequest)(nil),    // 16: kvraft.v1.RevokeLeaseRequest
-	(*UserDataCommand)(nil),       // 17: kvraft.v1.UserDataCommand
-	(Consistency)(0),              // 18: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),        // 19: kvraft.v1.ResponseHeader
-	(*PutResponse)(nil),           // 20: kvraft.v1.PutResponse
-	(*DeleteResponse)(nil),        // 21: kvraft.v1.DeleteResponse
-	(*DeleteRangeResponse)(nil),   // 22: kvraft.v1.DeleteRangeResponse
-	(*CompareAndSetResponse)(nil), // 23: kvraft.v1.CompareAndSetResponse
-	(*BatchWriteResponse)(nil),    // 24: kvraft.v1.BatchWriteResponse
-	(*TxnResponse)(nil),           // 25: kvraft.v1.TxnResponse
-	(*GrantLeaseResponse)(nil),    // 26: kvraft.v1.GrantLeaseResponse
-	(*RevokeLeaseResponse)(nil),   // 27: kvraft.v1.RevokeLeaseResponse
-	(*UserDataResponse)(nil),      // 28: kvraft.v1.UserDataResponse
-	(*KeyValue)(nil),              // 29: kvraft.v1.KeyValue
+	(*PipelineRequest)(nil),          // 0: kvraft.v1.PipelineRequest
+	(*WriteBatch)(nil),               // 1: kvraft.v1.WriteBatch
+	(*WriteCommand)(nil),             // 2: kvraft.v1.WriteCommand
+	(*ReadBatch)(nil),                // 3: kvraft.v1.ReadBatch
+	(*PipelineResponse)(nil),         // 4: kvraft.v1.PipelineResponse
+	(*WriteResult)(nil),              // 5: kvraft.v1.WriteResult
+	(*ReadResult)(nil),               // 6: kvraft.v1.ReadResult
+	(*PipelineError)(nil),            // 7: kvraft.v1.PipelineError
+	(*BatchCallRequest)(nil),         // 8: kvraft.v1.BatchCallRequest
+	(*BatchCallResponse)(nil),        // 9: kvraft.v1.BatchCallResponse
+	(*BatchCallRequest_Call)(nil),    // 10: kvraft.v1.BatchCallRequest.Call
+	(*BatchCallResponse_Answer)(nil), // 11: kvraft.v1.BatchCallResponse.Answer
+	(*RequestId)(nil),                // 12: kvraft.v1.RequestId
+	(*PutRequest)(nil),               // 13: kvraft.v1.PutRequest
+	(*DeleteRequest)(nil),            // 14: kvraft.v1.DeleteRequest
+	(*DeleteRangeRequest)(nil),       // 15: kvraft.v1.DeleteRangeRequest
+	(*CompareAndSetRequest)(nil),     // 16: kvraft.v1.CompareAndSetRequest
+	(*BatchWriteRequest)(nil),        // 17: kvraft.v1.BatchWriteRequest
+	(*TxnRequest)(nil),               // 18: kvraft.v1.TxnRequest
+	(*GrantLeaseRequest)(nil),        // 19: kvraft.v1.GrantLeaseRequest
+	(*RevokeLeaseRequest)(nil),       // 20: kvraft.v1.RevokeLeaseRequest
+	(*UserDataCommand)(nil),          // 21: kvraft.v1.UserDataCommand
+	(Consistency)(0),                 // 22: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),           // 23: kvraft.v1.ResponseHeader
+	(*PutResponse)(nil),              // 24: kvraft.v1.PutResponse
+	(*DeleteResponse)(nil),           // 25: kvraft.v1.DeleteResponse
+	(*DeleteRangeResponse)(nil),      // 26: kvraft.v1.DeleteRangeResponse
+	(*CompareAndSetResponse)(nil),    // 27: kvraft.v1.CompareAndSetResponse
+	(*BatchWriteResponse)(nil),       // 28: kvraft.v1.BatchWriteResponse
+	(*TxnResponse)(nil),              // 29: kvraft.v1.TxnResponse
+	(*GrantLeaseResponse)(nil),       // 30: kvraft.v1.GrantLeaseResponse
+	(*RevokeLeaseResponse)(nil),      // 31: kvraft.v1.RevokeLeaseResponse
+	(*UserDataResponse)(nil),         // 32: kvraft.v1.UserDataResponse
+	(*KeyValue)(nil),                 // 33: kvraft.v1.KeyValue
 }
 var file_kvraft_v1_pipeline_proto_depIdxs = []int32{
 	1,  // 0: kvraft.v1.PipelineRequest.writes:type_name -> kvraft.v1.WriteBatch
 	3,  // 1: kvraft.v1.PipelineRequest.reads:type_name -> kvraft.v1.ReadBatch
-	8,  // 2: kvraft.v1.WriteBatch.request_id:type_name -> kvraft.v1.RequestId
+	12, // 2: kvraft.v1.WriteBatch.request_id:type_name -> kvraft.v1.RequestId
 	2,  // 3: kvraft.v1.WriteBatch.commands:type_name -> kvraft.v1.WriteCommand
-	9,  // 4: kvraft.v1.WriteCommand.put:type_name -> kvraft.v1.PutRequest
-	10, // 5: kvraft.v1.WriteCommand.delete:type_name -> kvraft.v1.DeleteRequest
-	11, // 6: kvraft.v1.WriteCommand.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
-	12, // 7: kvraft.v1.WriteCommand.compare_and_set:type_name -> kvraft.v1.CompareAndSetRequest
-	13, // 8: kvraft.v1.WriteCommand.batch_write:type_name -> kvraft.v1.BatchWriteRequest
-	14, // 9: kvraft.v1.WriteCommand.txn:type_name -> kvraft.v1.TxnRequest
-	15, // 10: kvraft.v1.WriteCommand.grant_lease:type_name -> kvraft.v1.GrantLeaseRequest
-	16, // 11: kvraft.v1.WriteCommand.revoke_lease:type_name -> kvraft.v1.RevokeLeaseRequest
-	17, // 12: kvraft.v1.WriteCommand.user_data:type_name -> kvraft.v1.UserDataCommand
-	18, // 13: kvraft.v1.ReadBatch.consistency:type_name -> kvraft.v1.Consistency
-	19, // 14: kvraft.v1.PipelineResponse.header:type_name -> kvraft.v1.ResponseHeader
+	13, // 4: kvraft.v1.WriteCommand.put:type_name -> kvraft.v1.PutRequest
+	14, // 5: kvraft.v1.WriteCommand.delete:type_name -> kvraft.v1.DeleteRequest
+	15, // 6: kvraft.v1.WriteCommand.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
+	16, // 7: kvraft.v1.WriteCommand.compare_and_set:type_name -> kvraft.v1.CompareAndSetRequest
+	17, // 8: kvraft.v1.WriteCommand.batch_write:type_name -> kvraft.v1.BatchWriteRequest
+	18, // 9: kvraft.v1.WriteCommand.txn:type_name -> kvraft.v1.TxnRequest
+	19, // 10: kvraft.v1.WriteCommand.grant_lease:type_name -> kvraft.v1.GrantLeaseRequest
+	20, // 11: kvraft.v1.WriteCommand.revoke_lease:type_name -> kvraft.v1.RevokeLeaseRequest
+	21, // 12: kvraft.v1.WriteCommand.user_data:type_name -> kvraft.v1.UserDataCommand
+	22, // 13: kvraft.v1.ReadBatch.consistency:type_name -> kvraft.v1.Consistency
+	23, // 14: kvraft.v1.PipelineResponse.header:type_name -> kvraft.v1.ResponseHeader
 	5,  // 15: kvraft.v1.PipelineResponse.results:type_name -> kvraft.v1.WriteResult
 	6,  // 16: kvraft.v1.PipelineResponse.values:type_name -> kvraft.v1.ReadResult
 	7,  // 17: kvraft.v1.PipelineResponse.error:type_name -> kvraft.v1.PipelineError
-	20, // 18: kvraft.v1.WriteResult.put:type_name -> kvraft.v1.PutResponse
-	21, // 19: kvraft.v1.WriteResult.delete:type_name -> kvraft.v1.DeleteResponse
-	22, // 20: kvraft.v1.WriteResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
-	23, // 21: kvraft.v1.WriteResult.compare_and_set:type_name -> kvraft.v1.CompareAndSetResponse
-	24, // 22: kvraft.v1.WriteResult.batch_write:type_name -> kvraft.v1.BatchWriteResponse
-	25, // 23: kvraft.v1.WriteResult.txn:type_name -> kvraft.v1.TxnResponse
-	26, // 24: kvraft.v1.WriteResult.grant_lease:type_name -> kvraft.v1.GrantLeaseResponse
-	27, // 25: kvraft.v1.WriteResult.revoke_lease:type_name -> kvraft.v1.RevokeLeaseResponse
-	28, // 26: kvraft.v1.WriteResult.user_data:type_name -> kvraft.v1.UserDataResponse
+	24, // 18: kvraft.v1.WriteResult.put:type_name -> kvraft.v1.PutResponse
+	25, // 19: kvraft.v1.WriteResult.delete:type_name -> kvraft.v1.DeleteResponse
+	26, // 20: kvraft.v1.WriteResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
+	27, // 21: kvraft.v1.WriteResult.compare_and_set:type_name -> kvraft.v1.CompareAndSetResponse
+	28, // 22: kvraft.v1.WriteResult.batch_write:type_name -> kvraft.v1.BatchWriteResponse
+	29, // 23: kvraft.v1.WriteResult.txn:type_name -> kvraft.v1.TxnResponse
+	30, // 24: kvraft.v1.WriteResult.grant_lease:type_name -> kvraft.v1.GrantLeaseResponse
+	31, // 25: kvraft.v1.WriteResult.revoke_lease:type_name -> kvraft.v1.RevokeLeaseResponse
+	32, // 26: kvraft.v1.WriteResult.user_data:type_name -> kvraft.v1.UserDataResponse
 	7,  // 27: kvraft.v1.WriteResult.error:type_name -> kvraft.v1.PipelineError
-	29, // 28: kvraft.v1.ReadResult.kv:type_name -> kvraft.v1.KeyValue
-	0,  // 29: kvraft.v1.PipelineService.Pipeline:input_type -> kvraft.v1.PipelineRequest
-	4,  // 30: kvraft.v1.PipelineService.Pipeline:output_type -> kvraft.v1.PipelineResponse
-	30, // [30:31] is the sub-list for method output_type
-	29, // [29:30] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	33, // 28: kvraft.v1.ReadResult.kv:type_name -> kvraft.v1.KeyValue
+	10, // 29: kvraft.v1.BatchCallRequest.calls:type_name -> kvraft.v1.BatchCallRequest.Call
+	11, // 30: kvraft.v1.BatchCallResponse.answers:type_name -> kvraft.v1.BatchCallResponse.Answer
+	0,  // 31: kvraft.v1.PipelineService.Pipeline:input_type -> kvraft.v1.PipelineRequest
+	8,  // 32: kvraft.v1.PipelineService.BatchCall:input_type -> kvraft.v1.BatchCallRequest
+	4,  // 33: kvraft.v1.PipelineService.Pipeline:output_type -> kvraft.v1.PipelineResponse
+	9,  // 34: kvraft.v1.PipelineService.BatchCall:output_type -> kvraft.v1.BatchCallResponse
+	33, // [33:35] is the sub-list for method output_type
+	31, // [31:33] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_pipeline_proto_init() }
@@ -1124,13 +1398,17 @@ func file_kvraft_v1_pipeline_proto_init() {
 		(*WriteResult_UserData)(nil),
 		(*WriteResult_Error)(nil),
 	}
+	file_kvraft_v1_pipeline_proto_msgTypes[11].OneofWrappers = []any{
+		(*BatchCallResponse_Answer_Response)(nil),
+		(*BatchCallResponse_Answer_Status)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_pipeline_proto_rawDesc), len(file_kvraft_v1_pipeline_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,7 +24,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PipelineService_Pipeline_FullMethodName = "/kvraft.v1.PipelineService/Pipeline"
+	PipelineService_Pipeline_FullMethodName  = "/kvraft.v1.PipelineService/Pipeline"
+	PipelineService_BatchCall_FullMethodName = "/kvraft.v1.PipelineService/BatchCall"
 )
 
 // PipelineServiceClient is the client API for PipelineService service.
@@ -39,6 +40,12 @@ type PipelineServiceClient interface {
 	// while 4 MiB of answers wait to be taken. Errors that
 	// concern one request are in its response; the stream goes on.
 	Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PipelineRequest, PipelineResponse], error)
+	// Unary calls of any methods, for the price of one. They are served side by side, each
+	// as if it had come alone with the headers of this call: its own rights, limits, number
+	// or key, and failure. Answers leave as they are ready, and the stream ends behind the
+	// last. If it ends before, what was not answered may have been applied, unless the
+	// ErrorInfo of its status has `unread`.
+	BatchCall(ctx context.Context, in *BatchCallRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BatchCallResponse], error)
 }
 
 type pipelineServiceClient struct {
@@ -62,6 +69,25 @@ func (c *pipelineServiceClient) Pipeline(ctx context.Context, opts ...grpc.CallO
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type PipelineService_PipelineClient = grpc.BidiStreamingClient[PipelineRequest, PipelineResponse]
 
+func (c *pipelineServiceClient) BatchCall(ctx context.Context, in *BatchCallRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BatchCallResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &PipelineService_ServiceDesc.Streams[1], PipelineService_BatchCall_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[BatchCallRequest, BatchCallResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type PipelineService_BatchCallClient = grpc.ServerStreamingClient[BatchCallResponse]
+
 // PipelineServiceServer is the server API for PipelineService service.
 // All implementations must embed UnimplementedPipelineServiceServer
 // for forward compatibility.
@@ -74,6 +100,12 @@ type PipelineServiceServer interface {
 	// while 4 MiB of answers wait to be taken. Errors that
 	// concern one request are in its response; the stream goes on.
 	Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error
+	// Unary calls of any methods, for the price of one. They are served side by side, each
+	// as if it had come alone with the headers of this call: its own rights, limits, number
+	// or key, and failure. Answers leave as they are ready, and the stream ends behind the
+	// last. If it ends before, what was not answered may have been applied, unless the
+	// ErrorInfo of its status has `unread`.
+	BatchCall(*BatchCallRequest, grpc.ServerStreamingServer[BatchCallResponse]) error
 	mustEmbedUnimplementedPipelineServiceServer()
 }
 
@@ -86,6 +118,9 @@ type UnimplementedPipelineServiceServer struct{}
 
 func (UnimplementedPipelineServiceServer) Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error {
 	return status.Error(codes.Unimplemented, "method Pipeline not implemented")
+}
+func (UnimplementedPipelineServiceServer) BatchCall(*BatchCallRequest, grpc.ServerStreamingServer[BatchCallResponse]) error {
+	return status.Error(codes.Unimplemented, "method BatchCall not implemented")
 }
 func (UnimplementedPipelineServiceServer) mustEmbedUnimplementedPipelineServiceServer() {}
 func (UnimplementedPipelineServiceServer) testEmbeddedByValue()                         {}
@@ -115,6 +150,17 @@ func _PipelineService_Pipeline_Handler(srv interface{}, stream grpc.ServerStream
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type PipelineService_PipelineServer = grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]
 
+func _PipelineService_BatchCall_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(BatchCallRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(PipelineServiceServer).BatchCall(m, &grpc.GenericServerStream[BatchCallRequest, BatchCallResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type PipelineService_BatchCallServer = grpc.ServerStreamingServer[BatchCallResponse]
+
 // PipelineService_ServiceDesc is the grpc.ServiceDesc for PipelineService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -128,6 +174,11 @@ var PipelineService_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _PipelineService_Pipeline_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "BatchCall",
+			Handler:       _PipelineService_BatchCall_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "kvraft/v1/pipeline.proto",

@@ -1,0 +1,107 @@
+"""BatchCall: unary calls that come together, and are served apart.
+
+Each has a task of its own and enters by the gate, which cannot tell it from one that gRPC has brought. So
+there is nothing here of rights, limits or errors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any, NoReturn
+
+import grpc.aio
+
+from kvraft.limits import BATCH_CALL_MAX
+from kvraft.rpc.gate import Context, Gate
+from kvraft.rpc.rules import check_count, check_request_size
+from kvraft.rpc.sending import write
+from kvraft.v1 import pipeline_pb2
+from kvraft.wire.status import DETAILS_TRAILER
+
+RESPONSE_BYTES = 256 << 10
+"""Of the answers in one response; a single larger one still goes, alone."""
+
+
+class _Carried:
+    """One of the calls, and as much of a `Context` as unary calls use."""
+
+    __slots__ = ("_call", "_context", "answer", "has_failed", "position", "sent")
+
+    def __init__(self, position: int, call: pipeline_pb2.BatchCallRequest.Call, context: Context) -> None:
+        self._call = call
+        self._context = context
+        self.position = position
+        self.answer = b""
+        self.has_failed = False
+        self.sent: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def peer(self) -> str:
+        return self._context.peer()
+
+    def auth_context(self) -> object:
+        return self._context.auth_context()
+
+    def invocation_metadata(self) -> Iterable[object]:
+        shared, parent = self._context.invocation_metadata() or (), self._call.trace_parent
+        return (*shared, ("traceparent", parent)) if parent else shared
+
+    async def read(self) -> bytes:
+        return self._call.request
+
+    async def abort(self, _code: grpc.StatusCode, _text: str, trailers: Iterable[Any]) -> NoReturn:
+        self.answer, self.has_failed = dict(trailers)[DETAILS_TRAILER], True
+        raise grpc.aio.AbortError
+
+
+async def serve(
+    gate: Gate, request: pipeline_pb2.BatchCallRequest, context: Context, reader_timeout_s: float
+) -> None:
+    """Answers every call. Raises RequestError."""
+    left = check_count("calls", request.calls, BATCH_CALL_MAX)
+    check_request_size("calls", request)
+    ready: deque[_Carried] = deque()
+    has_ready = asyncio.Event()
+
+    async def answer(method: str, call: _Carried) -> None:
+        with suppress(grpc.aio.AbortError):
+            call.answer = await gate.unary(method)(None, call)  # type: ignore[arg-type]
+        ready.append(call)
+        has_ready.set()
+        await call.sent  # a call and its answer count for as long as its task lives
+
+    tasks = [
+        asyncio.create_task(answer(call.method, _Carried(position, call, context)))
+        for position, call in enumerate(request.calls)
+    ]
+    try:
+        while left:
+            if not ready:
+                has_ready.clear()
+                await has_ready.wait()
+            response, answered = _take(ready)
+            await write(context, response.SerializeToString(), reader_timeout_s)
+            left -= len(answered)
+            for call in answered:
+                call.sent.set_result(None)
+    finally:
+        if left:
+            for task in tasks:
+                task.cancel()
+        await asyncio.wait(tasks)
+
+
+def _take(ready: deque[_Carried]) -> tuple[pipeline_pb2.BatchCallResponse, list[_Carried]]:
+    """Returns the next response, and whom it answers."""
+    response, bytes_left = pipeline_pb2.BatchCallResponse(), RESPONSE_BYTES
+    taken: list[_Carried] = []
+    while ready and (not taken or len(ready[0].answer) <= bytes_left):
+        taken.append(call := ready.popleft())
+        bytes_left -= len(call.answer)
+        if call.has_failed:
+            response.answers.add(position=call.position, status=call.answer)
+        else:
+            response.answers.add(position=call.position, response=call.answer)
+    return response, taken
