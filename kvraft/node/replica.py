@@ -342,7 +342,7 @@ class Replica:
                 leaps=self._clock.leaps,
                 answers_before=self.upkeep.erasures.unanswered(self.state, self.time_ms(now_ms)),
             )
-        self.deliveries.look(now_ms)
+        self.deliveries.look(now_ms, has_company=take_requests and self.proposals.has_waiting)
         if take_requests and self._leading.has_requests(now_ms):
             self._pass_on_requests(now_ms, wall_ms)
         self._carry_out(raft.take_ready(may_apply=not self.applying and self.has_memory), now_ms)

@@ -1,7 +1,8 @@
 """Acknowledgements of all receivers of a node, gathered: one entry of the log every few milliseconds.
 
-While a proposal is under way they wait 10 ms for company, or until they are 256 messages; then each queue's
-are one command, and all commands one proposal. A lone receiver does not wait.
+While a proposal is under way they wait for the next entry that is made anyway, for 10 ms at most, or until
+they are 256 messages; then each queue's are one command, and all commands one proposal. A lone receiver does
+not wait.
 """
 
 from __future__ import annotations

@@ -128,13 +128,12 @@ class DeliveryHub:
 
     # --- what a replica tells --------------------------------------------------------------------
 
-    def look(self, now_ms: int) -> None:
-        """Does what is due. Called at every turn, several times a second."""
+    def look(self, now_ms: int, *, has_company: bool = False) -> None:
+        """Does what is due. Called at every turn, several times a second. `has_company`: other commands are
+        proposed in this one, which is what acknowledgements wait for."""
         self._stalled.look(now_ms)
         self._now_ms = now_ms
-        if now_ms < self.deadline_ms:
-            return
-        if now_ms >= self._gathering.due_ms:
+        if self._gathering.due_ms <= (now_ms + GATHER_MS if has_company else now_ms):
             for items in self._gathering.take():
                 self._under_way += 1
                 self._replica.submit(

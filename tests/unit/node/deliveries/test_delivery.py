@@ -148,6 +148,18 @@ def test_a_lone_acknowledgement_does_not_wait_and_the_next_ones_do(world: World)
     assert bob.take() == [AckConfirmed(1, 1, ()), AckConfirmed(1, 3, ()), QueueEmpty(1)]
 
 
+def test_acknowledgements_go_with_an_entry_that_is_made_anyway(world: World) -> None:
+    world.send(2)
+    bob = world.receiver()
+    bob.take()
+    for seq in (1, 2):
+        bob.acknowledge(seq)
+        world.after(0)
+    assert len(world.proposed) == 1
+    world.hub.look(world.now_ms, has_company=True)
+    assert len(world.proposed) == 2
+
+
 def test_many_do_not_wait(world: World) -> None:
     world.send(200)
     bob = world.receiver(messages=256)
