@@ -32,11 +32,15 @@ def recognise_leader(state: State, leader: NodeId) -> None:
 def on_leader_unreachable(state: State) -> None:
     """The connection to the leader broke, and with a process all its connections break at once. So it is not
     waited for as long as for one that is only silent: it has half the election timeout to connect again. If
-    others still hear it, they refuse to vote (dissertation 4.2.3)."""
+    others still hear it, they refuse to vote (dissertation 4.2.3).
+
+    All followers learn of it in the same moment, so they can stand in the order of their ids. By chance two
+    would now and then stand at once, and split the vote."""
     if isinstance(state.role, Follower):
         state.role.last_contact_ms = LONG_AGO_MS
         half_ms = state.settings.election_timeout_ms // 2
-        deadline_ms = state.now_ms + half_ms + state.random.randrange(half_ms // 2)
+        left = sorted({*state.configuration.voters, state.node_id} - {state.role.leader})
+        deadline_ms = state.now_ms + half_ms + half_ms * left.index(state.node_id) // (2 * len(left))
         state.election_deadline_ms = min(state.election_deadline_ms, deadline_ms)
 
 

@@ -309,3 +309,16 @@ def test_every_turn_answers_every_proposal() -> None:
     cluster.step(1, *(Propose(ticket=ticket, data=b"x") for ticket in range(100)))
     assert [made.ticket for made in cluster[1].proposed] == list(range(100))
     assert len(cluster.network) == 2
+
+
+def test_followers_who_lose_their_leader_together_stand_one_after_the_other() -> None:
+    """Whatever chance says: two who stand at once split the vote, and wait a whole timeout more."""
+    for seed in range(30):
+        cluster = Cluster(5, seed=seed)
+        cluster.elect(3)
+        cluster.crash(3)
+        waits_ms = []
+        for node_id in (1, 2, 4, 5):
+            cluster.step(node_id, Unreachable(peer=NodeId(3)))
+            waits_ms.append(cluster[node_id].raft.deadline_ms - cluster[node_id].clock_ms)
+        assert waits_ms == [300, 337, 375, 412]
