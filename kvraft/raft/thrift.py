@@ -1,6 +1,6 @@
 """Whom a busy leader asks at once: a majority, and the others now and then ("thrifty", Moraru et al. 2013).
 
-A message costs about the same with one entry as with ten, and the leader waits for a majority alone. So
+A message costs about the same with one small entry as with ten, and the leader waits for a majority alone. So
 what follows closely on something that went to everybody goes only to the followers who made the last
 majority. The others have all of it in one message within `Settings.thrift_ms`; that is also what it costs,
 once, if one of the quickest stops answering. Whatever goes to everybody is a race that decides anew.
@@ -16,6 +16,8 @@ from kvraft.raft.progress import LONG_AGO_MS
 from kvraft.raft.types import NodeId
 
 NEVER_MS = -LONG_AGO_MS
+BYTES_MAX = 4 << 10
+"""With more under way nobody is spared: the work is in the entries, and the quickest is busy applying."""
 
 
 class Thrift:
@@ -32,10 +34,15 @@ class Thrift:
         self.due_ms = NEVER_MS
         """When those who are spared have to be asked."""
 
-    def ask(self, number: int, now_ms: int) -> None:
-        """Decides who is spared, now that the newest question has this number."""
+    def ask(self, number: int, now_ms: int, size_bytes: int = 0) -> None:
+        """Decides who is spared, now that the newest question has this number, and the open ones this size."""
         is_new, self._number = number > self._number, number
-        if is_new and self._quickest and now_ms < self._all_asked_ms + self._interval_ms:
+        if (
+            is_new
+            and size_bytes <= BYTES_MAX
+            and self._quickest
+            and now_ms < self._all_asked_ms + self._interval_ms
+        ):
             self.due_ms = min(self.due_ms, now_ms + self._interval_ms)
         elif is_new or now_ms >= self.due_ms:
             self._all_asked_ms, self.due_ms = now_ms, NEVER_MS

@@ -6,6 +6,7 @@ import pytest
 
 from kvraft.raft.events import CommitWanted, Propose
 from kvraft.raft.messages import AppendEntries
+from kvraft.raft.thrift import BYTES_MAX
 from kvraft.raft.types import NodeId
 from tests.unit.raft.harness import Cluster
 
@@ -53,6 +54,12 @@ def test_after_a_pause_everybody_is_asked() -> None:
     cluster.propose(1)
     assert asked(cluster) == [2, 3]
     cluster.read(1, 2)
+    assert asked(cluster) == [2, 3]
+
+
+def test_what_is_large_goes_to_everybody() -> None:
+    cluster = busy()
+    cluster.propose(1, bytes(BYTES_MAX + 1))
     assert asked(cluster) == [2, 3]
 
 
