@@ -52,7 +52,7 @@ class Applying:
         """What is left of the first of them, if it is half applied."""
         self._before: StateView | None = None
         """The state before a command that is half done."""
-        self._on_views: list[Callable[[StateView], None]] = []
+        self._on_views: list[tuple[Callable[[StateView], None], bool]] = []
         self.committed_ms = 0
         """When this node knew that the entries were committed that are being applied, or were last."""
 
@@ -71,10 +71,10 @@ class Applying:
             self._entries.extend(committed)
             self.committed_ms = now_ms
 
-    def then(self, on_view: Callable[[StateView], None]) -> None:
+    def then(self, on_view: Callable[[StateView], None], *, of_any_state: bool = True) -> None:
         """Gives the state once all entries are applied, in this turn or a later one. Whoever gets it closes
-        it."""
-        self._on_views.append(on_view)
+        it. Without `of_any_state` nothing is given if a snapshot takes the place of these entries."""
+        self._on_views.append((on_view, of_any_state))
 
     def go_on(self, now_ms: int) -> None:
         """Applies as much as one turn may do. An entry that is more than that goes on in the next turn."""
@@ -89,12 +89,13 @@ class Applying:
                 replica.upkeep.flush_if_due(now_ms)  # which turns that end amid an entry cannot
         if not self._entries:
             waiting, self._on_views = self._on_views, []
-            for on_view in waiting:
+            for on_view, _ in waiting:
                 on_view(replica.store.view())
 
     def forget(self) -> None:
         """Another state takes the place of this one, in which everything is applied."""
         self._entries.clear()
+        self._on_views = [(on_view, True) for on_view, of_any_state in self._on_views if of_any_state]
         self._steps = None
         self._show()
 

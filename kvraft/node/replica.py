@@ -419,7 +419,7 @@ class Replica:
             self.membership.report(ready)
         self.applying.add(ready.committed, now_ms)
         for order in ready.send_snapshots:
-            self.applying.then(partial(self._peers.send_snapshot, order))
+            self.applying.then(partial(self._peers.send_snapshot, order), of_any_state=False)
         self.applying.go_on(now_ms)
         if ready.confirmed_reads or ready.failed_reads:
             self._leading.report_reads(ready)

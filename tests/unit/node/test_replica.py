@@ -27,7 +27,7 @@ from kvraft.raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
-from kvraft.raft.ready import SendSnapshot
+from kvraft.raft.ready import Ready, SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Standing, Term
 from kvraft.reasons import Reason
@@ -435,3 +435,21 @@ def test_nobody_sees_half_of_a_command_that_is_much_work(node: Surroundings) -> 
     assert turns_amid
     assert queues.find(node.replica.state, "bob", "phone").purged == count
     assert machine.revision == count + 2
+
+
+def test_a_snapshot_that_was_to_be_sent_is_not_taken_of_another_state(node: Surroundings) -> None:
+    """It led, was still applying when a follower needed a snapshot, and got one itself before it was done."""
+    own = SnapshotMetadata(index=Index(7), term=Term(1), configuration=MEMBERS)
+    node.received.write(
+        [], Applied(index=SNAPSHOT.index, term=SNAPSHOT.term, configuration=MEMBERS, digest=0)
+    )
+    message = InstallSnapshot(sender=LEADER, target=SELF, term=Term(2), snapshot=SNAPSHOT)
+    node.replica.receive_snapshot(message, 2, node.told.append)
+    node.turn()
+    node.replica.applying.add([entry(1, 1)], node.now_ms)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node.replica.applying, "go_on", lambda _: None)
+        order = SendSnapshot(target=OTHER, term=Term(1), snapshot=own)
+        node.replica._carry_out(Ready(send_snapshots=[order]), node.now_ms)
+    node.finish_write()  # and `Surroundings.send_snapshot` is not called
+    assert node.replica.store.applied.index == SNAPSHOT.index
