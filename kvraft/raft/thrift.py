@@ -35,7 +35,7 @@ class Thrift:
         """When those who are spared have to be asked."""
 
     def ask(self, number: int, now_ms: int, size_bytes: int = 0) -> None:
-        """Decides who is spared, now that the newest question has this number, and the open ones this size."""
+        """Decides who is spared, by the number of the newest question and the size of the open ones."""
         is_new, self._number = number > self._number, number
         if (
             is_new

@@ -26,6 +26,7 @@ class WatchedRaft(Raft):
         """Takes the place of `raft`, which has not stepped yet. Without laws it only keeps the journal."""
         self._state = raft._state
         self._reported_role = raft._reported_role
+        self._seen_role = raft._seen_role
         self._journal = journal
         self._laws = laws
         self._holders = holders
