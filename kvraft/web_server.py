@@ -7,6 +7,7 @@ finishes what it has begun; the application outlives them all.
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -62,7 +63,10 @@ def serve(app: ASGIApp, settings: WebSettings, control: Control | None = None) -
         if hasattr(socket, name):
             listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
     collect_rarely()
-    uvloop.run(_serve(app, settings, listening, shown, control))
+    try:
+        uvloop.run(_serve(app, settings, listening, shown, control))
+    except* TlsError as errors:
+        refuse(str(errors.exceptions[0]))
 
 
 def _config(settings: WebSettings, listening: socket.socket) -> Config:
@@ -106,9 +110,11 @@ async def _serve(
         serving = asyncio.create_task(new.serve())
         try:
             await new.wait_started()
-        except BaseException:
+        except BaseException as error:
             serving.cancel()
             await asyncio.gather(serving, return_exceptions=True)
+            if isinstance(error, OSError | ValueError) and settings.tls_cert_file is not None:
+                raise TlsError(f"{settings.tls_cert_file} cannot be shown: {error}") from None
             raise
         tasks.create_task(asyncio.wait_for(serving, None))  # from now on its failure is that of the process
         return new
@@ -119,7 +125,7 @@ async def _serve(
             await until_renewed("callers", shown)
             try:
                 before, server = server, await start()
-            except (OSError, ValueError) as error:
+            except TlsError as error:
                 _log.error("certificate refused; the one before stays in use", error=str(error))
                 continue
             before.shutdown()
@@ -129,6 +135,7 @@ async def _serve(
 
     async with _living(app), asyncio.TaskGroup() as tasks:
         server = await start()
+        os.environ.pop("NOTIFY_SOCKET", None)  # or h2corn tells systemd, at a renewal, that the process stops
         renewing = tasks.create_task(renew())
         await stopped.wait()
         renewing.cancel()
@@ -146,9 +153,13 @@ async def _living(app: ASGIApp) -> AsyncIterator[None]:
     async def live() -> None:
         await app({"type": "lifespan", "asgi": {"version": "3.0"}}, told.get, said.put)
 
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(live())
-        told.put_nowait({"type": "lifespan.startup"})
-        await said.get()
+    living = asyncio.create_task(live())
+    living.add_done_callback(lambda _: said.put_nowait({"type": "lifespan.startup.failed"}))
+    told.put_nowait({"type": "lifespan.startup"})
+    if (await said.get())["type"] == "lifespan.startup.failed":
+        await living  # raises why
+    try:
         yield
+    finally:
         told.put_nowait({"type": "lifespan.shutdown"})
+        await living

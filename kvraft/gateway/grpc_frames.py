@@ -20,6 +20,8 @@ _PREFIX = struct.Struct(">?I")
 """Whether it is compressed, and the length of the message behind it."""
 PREFIX_BYTES = _PREFIX.size
 _TIMEOUT_LENGTH_MAX = 9
+_TIMEOUT_S_MAX = 365 * 24 * 3_600.0
+"""A caller may name ten thousand years, which gRPC would take for a time that has passed."""
 _UNITS_S = {b"H": 3_600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 _ENCODINGS = (b"gzip", b"deflate")
 _ANY_ZLIB = zlib.MAX_WBITS | 32
@@ -42,7 +44,7 @@ def timeout_s(headers: Mapping[bytes, bytes]) -> float | None:
     unit_s = _UNITS_S.get(text[-1:])
     if unit_s is None or len(text) > _TIMEOUT_LENGTH_MAX or not text[:-1].isdigit():
         return None
-    return max(0.001, int(text[:-1]) * unit_s)
+    return min(max(0.001, int(text[:-1]) * unit_s), _TIMEOUT_S_MAX)
 
 
 def framed(message: bytes) -> bytes:

@@ -53,7 +53,9 @@ class Allowance:
         if not method:  # such as health: nothing of the contract
             return
         allowed = self._policy.methods
-        if allowed is not None and method not in allowed:
+        # It would hide any calls behind one name, and gains nothing here, where calls are gathered anyway.
+        hides = method == "BatchCall" and (allowed is not None or self._pace is not None)
+        if hides or (allowed is not None and method not in allowed):
             raise PermissionDenied(f"this gateway does not serve {method}", reason=Reason.FORBIDDEN.name)
         if self._pace is not None:
             try:

@@ -70,38 +70,51 @@ async def serve(
             call.answer = await gate.unary(method)(None, call)  # type: ignore[arg-type]
         ready.append(call)
         has_ready.set()
-        await call.sent  # a call and its answer count for as long as its task lives
+        if not call.has_failed:
+            await call.sent  # a call and its answer count for as long as its task lives
 
-    tasks = [
+    tasks = {
         asyncio.create_task(answer(call.method, _Carried(position, call, context)))
         for position, call in enumerate(request.calls)
-    ]
-    try:
-        while left:
-            if not ready:
-                has_ready.clear()
-                await has_ready.wait()
-            response, answered = _take(ready)
-            await write(context, response.SerializeToString(), reader_timeout_s)
-            left -= len(answered)
-            for call in answered:
-                call.sent.set_result(None)
-    finally:
-        if left:
-            for task in tasks:
-                task.cancel()
-        await asyncio.wait(tasks)
+    }
+    _end_with_this_task(tasks)
+    while left:
+        if not ready:
+            has_ready.clear()
+            await has_ready.wait()
+        response, answered = _take(ready)
+        await write(context, response, reader_timeout_s)
+        left -= len(answered)
+        for sent in answered:
+            sent.set_result(None)
 
 
-def _take(ready: deque[_Carried]) -> tuple[pipeline_pb2.BatchCallResponse, list[_Carried]]:
-    """Returns the next response, and whom it answers."""
+def _end_with_this_task(tasks: set[asyncio.Task[None]]) -> None:
+    """Cancels what is left of them when gRPC lets go of the whole call, and not before: if its caller does
+    not read, that is long after the handler has failed, and gRPC has their answers until then."""
+
+    def cancel(_: object) -> None:
+        for task in tasks:
+            task.cancel()
+
+    for task in tasks:
+        task.add_done_callback(tasks.discard)
+    whole = asyncio.current_task()
+    assert whole is not None
+    whole.add_done_callback(cancel)
+
+
+def _take(ready: deque[_Carried]) -> tuple[bytes, list[asyncio.Future[None]]]:
+    """Returns the next response, which alone has its answers from now on, and `sent` of each."""
     response, bytes_left = pipeline_pb2.BatchCallResponse(), RESPONSE_BYTES
-    taken: list[_Carried] = []
+    taken: list[asyncio.Future[None]] = []
     while ready and (not taken or len(ready[0].answer) <= bytes_left):
-        taken.append(call := ready.popleft())
+        call = ready.popleft()
+        taken.append(call.sent)
         bytes_left -= len(call.answer)
         if call.has_failed:
             response.answers.add(position=call.position, status=call.answer)
         else:
             response.answers.add(position=call.position, response=call.answer)
-    return response, taken
+        call.answer = b""
+    return response.SerializeToString(), taken

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from hashlib import sha256
 from typing import Any, NamedTuple
@@ -16,6 +16,7 @@ from google.rpc import code_pb2, status_pb2
 from kvraft.client.errors import KvraftError
 from kvraft.errors import RequestError
 from kvraft.gateway.backend import Backend, Caller
+from kvraft.gateway.grpc_frames import timeout_s
 from kvraft.gateway.unary import unary_methods
 from kvraft.internal.v1 import row_pb2
 from kvraft.limits import BATCH_CALL_MAX
@@ -24,6 +25,7 @@ from kvraft.reasons import Reason
 from kvraft.rpc import calls
 from kvraft.v1 import auth_pb2, common_pb2, kv_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc, session_pb2
 from tests.fakes.client_port import client_port
+from tests.hostile import http2
 from tests.unit.rpc.fake_node import FakeNode
 
 METHODS = {unary.request: unary.method for unary in unary_methods().values()}
@@ -58,10 +60,18 @@ class Served(NamedTuple):
         return (await asyncio.gather(*map(self.ask, (ALL, *requests))))[1:]
 
 
+async def until(holds: Callable[[], object]) -> None:
+    async with asyncio.timeout(20):
+        while True:
+            await asyncio.sleep(0)
+            if holds():
+                return
+
+
 @asynccontextmanager
-async def serving(token: str = "") -> AsyncIterator[Served]:
+async def serving(token: str = "", reader_timeout_s: float = 30.0) -> AsyncIterator[Served]:
     server, node = grpc.aio.server(), FakeNode()
-    port = client_port(server, node)
+    port = client_port(server, node, reader_timeout_s=reader_timeout_s)
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
     backend = Backend(address, None, 20.0)
@@ -109,7 +119,7 @@ def test_a_slow_one_holds_nobody_up_and_is_in_doubt_if_its_batch_ends(
             (batch,) = served.calls.streams
             batch.refuse(RequestError.of(Reason.RIGHTS_CHANGED))  # which says "not applied"
             assert (await slow)[:2] == ("CONNECTION_LOST", "unknown")
-            assert served.calls.meters.calls["Put"].under_way == 0
+            await until(lambda: served.calls.under_way.taken == 0)
 
     asyncio.run(story())
 
@@ -143,5 +153,30 @@ def test_a_batch_holds_unary_calls_of_the_contract_and_not_too_many() -> None:
             for count in (0, BATCH_CALL_MAX + 1):
                 with pytest.raises(grpc.aio.AioRpcError, match="1 to 128 are allowed"):
                     await codes(*[""] * count)
+
+    asyncio.run(story())
+
+
+def test_what_is_not_read_counts_for_as_long_as_grpc_has_it() -> None:
+    request = pipeline_pb2.BatchCallRequest(calls=[{"method": "/kvraft.v1.KvService/Range"}])
+
+    async def story() -> None:
+        async with serving(reader_timeout_s=0.01) as served:
+            await served.ask(kv_pb2.PutRequest(key=b"a", value=bytes(1 << 20)))
+            with http2.Connection(served.address, window_bytes=0) as connection:
+                connection.open("/kvraft.v1.PipelineService/BatchCall", request.SerializeToString())
+                await until(lambda: served.calls.answer_bytes.taken)
+                await asyncio.sleep(0.1)  # by the same clock as the handler, which has given up then
+                assert served.calls.answer_bytes.taken > 1 << 20
+            await until(lambda: not served.calls.answer_bytes.taken)
+
+    asyncio.run(story())
+
+
+def test_the_longest_deadline_harms_nobody() -> None:
+    async def story() -> None:
+        async with serving() as served, asyncio.timeout(20):
+            longest_s = timeout_s({b"grpc-timeout": b"99999999H"})
+            await asyncio.gather(*(served.caller.call(METHODS[type(ALL)], ALL, longest_s) for _ in range(3)))
 
     asyncio.run(story())

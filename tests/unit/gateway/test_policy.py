@@ -61,3 +61,10 @@ def test_a_mistake_is_named(tmp_path: Path, text: str, problem: str) -> None:
     path.write_text(text)
     with pytest.raises(ValueError, match=problem):
         read_policy(path)
+
+
+@pytest.mark.parametrize("policy", [Policy(methods=("Get", "BatchCall")), Policy(requests_per_second=2)])
+def test_calls_cannot_hide_in_a_batch(policy: Policy) -> None:
+    Policy().allowance().take("BatchCall")
+    with pytest.raises(PermissionDenied):
+        policy.allowance().take("BatchCall")
