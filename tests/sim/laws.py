@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from kvraft.raft.events import Event
+from kvraft.raft.events import Event, Received, RequestRead
+from kvraft.raft.messages import HeartbeatResponse
 from kvraft.raft.raft import Raft
 from kvraft.raft.ready import Ready
 from kvraft.raft.roles import Leader
@@ -20,7 +21,7 @@ Holders = Callable[[Index, Term], Collection[NodeId]]
 class WatchedRaft(Raft):
     """A node's `Raft`, watched."""
 
-    __slots__ = ("_holders", "_journal", "_laws", "_transitions")
+    __slots__ = ("_answered", "_holders", "_journal", "_laws", "_reads", "_transitions")
 
     def __init__(self, raft: Raft, journal: Journal, laws: ClusterChecker | None, holders: Holders) -> None:
         """Takes the place of `raft`, which has not stepped yet. Without laws it only keeps the journal."""
@@ -30,6 +31,10 @@ class WatchedRaft(Raft):
         self._journal = journal
         self._laws = laws
         self._holders = holders
+        self._answered: dict[tuple[int, int], int] = {}
+        """The last round that has come back, by term and follower."""
+        self._reads: dict[int, tuple[int, int]] = {}
+        """Term and round when a read came, by its ticket."""
         self._transitions = TransitionChecker(self)
         if laws is not None:
             laws.restarted(self)
@@ -42,8 +47,32 @@ class WatchedRaft(Raft):
             check_state(self)
             self._transitions.check()
             state = self._state
+            self._note(event)
+            self._check_reads(state.outbox)
             if state.role is role and isinstance(role, Leader) and state.commit_index > commit_index:
                 self._check_counted()
+
+    def _note(self, event: Event) -> None:
+        match event, self._state.role:
+            case RequestRead(ticket=ticket), Leader() as leader:
+                self._reads[ticket] = self._state.term, leader.round
+            case Received(message=HeartbeatResponse() as answer), _:
+                of = answer.term, answer.sender
+                self._answered[of] = max(self._answered.get(of, 0), answer.round)
+
+    def _check_reads(self, ready: Ready) -> None:
+        """Dissertation 6.4: "It issues a new round of heartbeats and waits for their acknowledgments from a
+        majority of the cluster"."""
+        own, voters = self._state.node_id, self._state.configuration.voters
+        for read in ready.confirmed_reads:
+            if read.ticket in self._reads:
+                term, before = self._reads.pop(read.ticket)
+                heard = [
+                    each for each in voters if each == own or self._answered.get((term, each), 0) > before
+                ]
+                assert 2 * len(heard) > len(voters), (
+                    f"node {own} reads on the word of {heard}, but {voters} vote"
+                )
 
     def _check_counted(self) -> None:
         """What a leader has just committed by counting."""
@@ -63,6 +92,7 @@ class WatchedRaft(Raft):
             # Two of three turns owe nothing: nothing has changed since the last step, which was checked.
             check_state(self)
             self._transitions.check()
+            self._check_reads(ready)
             self._laws.observe(self, ready)
         for entry in ready.committed:
             self._journal.setdefault(entry.index, entry)

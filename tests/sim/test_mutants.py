@@ -9,6 +9,7 @@ from tests.sim.mutants import MUTANTS, hunt
 from tests.sim.simulation import HEALED_S, REST_S, run
 
 QUICK = {
+    "read confirmed by a follower that was spared": "laws of Raft",
     "read served before its index is applied": "ledger",
     "group given to a leader twice": "ledger",
     "history trimmed but not told": "watches",
