@@ -225,7 +225,7 @@ $(PEERS)/.installed: $(GENERATOR)/go.mod
 		micromamba create --yes --quiet --prefix $(PEERS)/conda --channel conda-forge rabbitmq-server redis-server
 	@touch $@
 
-$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go clients/go/kvraft/v1/*.go)
+$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
 	@go -C $(GENERATOR) build -o $@ .
 
 $(VENV)/.installed-bench: $(VENV)/.installed
@@ -238,13 +238,17 @@ OPERATIONS ?= put get send
 CALLERS ?= 1 64 256 1000
 
 .PHONY: bench-peers
-bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## beside etcd, JetStream, RabbitMQ and Redis, in turns (OPERATIONS=put CALLERS=64 for a part; RUNS=, SECONDS_EACH=)
+bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## beside etcd, JetStream, RabbitMQ and Redis, in turns (OPERATIONS=put CALLERS=64 for a part; RUNS=, SECONDS_EACH=; BEFORE=the kvraft command of another version)
 	@PATH=$(PEERS):$(PEERS)/conda/bin:/usr/lib/rabbitmq/bin:$$PATH $(BIN)/python -m bench.peers \
-		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%)
+		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%)
 
 .PHONY: bench-latency
 bench-latency: install ## messages from end to end at a steady rate, and while the leader is killed
 	$(BIN)/python -m bench.latency
+
+.PHONY: bench-failover
+bench-failover: install ## from the death of a leader under load to the next write, thirty times
+	$(BIN)/python -m bench.failover
 
 .PHONY: bench-idle
 bench-idle: install ## what 10,000 browsers that wait cost a gateway, and others meanwhile
@@ -255,8 +259,8 @@ bench-flush: install ## what a put takes while the nodes write a million rows to
 	$(BIN)/python -m bench.flush
 
 .PHONY: bench-cost
-bench-cost: install ## what an operation costs leader and followers: processor, switches, turns, fsyncs, bytes
-	$(BIN)/python -m bench.cost
+bench-cost: install ## what an operation costs leader and followers: processor, switches, system calls, turns, fsyncs, bytes
+	@mkdir -p dist && $(BIN)/python -m bench.cost --json dist/cost.json
 
 .PHONY: bench-hostile
 bench-hostile: install ## what floods of bad clients cost a good one, and the node

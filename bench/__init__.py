@@ -5,9 +5,10 @@ generator       the load of it, in Go
 latency         `make bench-latency`: messages from end to end, and through the death of the leader
 idle            `make bench-idle`: a gateway before which thousands of browsers wait
 cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
-echo            gRPC that does nothing, for comparison
+failover        `make bench-failover`: from the death of a leader to the next write
 flush           `make bench-flush`: a put while the state is written to its files
 scale           `make scale`: what grows with the number of users
+results         what `peers` and `cost` found, for each release
 python_load     the load of a program that uses the Python library
 load            callers that each wait for their answer and call again
 kvraft_cluster  three nodes of kvraft

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from kvraft.v1 import cluster_pb2, cluster_pb2_grpc
 
 DEVICE = "phone"
 SENDER = "sender"
+PROGRAM = (sys.executable, "-m", "kvraft")
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,25 +35,40 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def cluster(directory: Path, ports: Sequence[int] | None = None) -> Iterator[Cluster]:
-    """Runs three nodes. `ports`, six of them, for nodes that are started again on what they have."""
+def cluster(
+    directory: Path, ports: Sequence[int] | None = None, program: Sequence[str] = PROGRAM
+) -> Iterator[Cluster]:
+    """Runs three nodes. `ports`, six of them, for nodes that are started again on what they have.
+    `program`: the `kvraft` command."""
     ports = ports or free_ports(6)
     ops_addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
     members = {i + 1: MemberAddresses(f"127.0.0.1:{ports[i]}", f"127.0.0.1:{ports[i + 3]}") for i in range(3)}
     commands = [
         [
+            *program,
             *serve_command(
                 node_id=node_id,
                 cluster_name="bench",
                 data_directory=directory / f"n{node_id}",
                 members=members,
-            ),
+            )[len(PROGRAM) :],
             f"--ops-address={ops_address}",
         ]
         for node_id, ops_address in zip(members, ops_addresses, strict=True)
     ]
     with running(commands, ports[:3], directory) as pids:
         yield Cluster([f"127.0.0.1:{port}" for port in ports[:3]], pids, ops_addresses)
+
+
+@contextlib.contextmanager
+def gateway(directory: Path, addresses: Sequence[str]) -> Iterator[tuple[str, int]]:
+    """Runs one in front of nodes. Yields its address and its process."""
+    (port,) = free_ports(1)
+    address, logs = f"127.0.0.1:{port}", directory / "gateway"
+    logs.mkdir()
+    command = [*PROGRAM, "gateway", f"--listen={address}", f"--endpoints={','.join(addresses)}"]
+    with running([command], [port], logs) as (pid,):
+        yield address, pid
 
 
 async def leader_address(addresses: Sequence[str]) -> str:

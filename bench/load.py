@@ -73,7 +73,7 @@ async def drive(call: Call, *, callers: int, seconds: float) -> Measured:
         while (began := time.perf_counter()) < end:
             await call(next(numbers))
             now = time.perf_counter()
-            if began >= start and now <= end:
+            if start <= now <= end:
                 latencies.append(now - began)
 
     async with asyncio.timeout(2 * seconds + PATIENCE_S):

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"kvraft.dev/go/kvraft"
 	pb "kvraft.dev/go/kvraft/v1"
 )
 
@@ -22,6 +23,23 @@ func connectKvraft(ctx context.Context, w work) (target, error) {
 			return target{}, err
 		}
 	}
+	return w.over(connection, leader)
+}
+
+// ConnectPipeline makes the same calls through the library, which gathers them and applies each write exactly once.
+func connectPipeline(ctx context.Context, w work) (target, error) {
+	leader, _, err := leaderOf(ctx, w.endpoints)
+	if err != nil {
+		return target{}, err
+	}
+	client, err := kvraft.New(kvraft.Config{Endpoints: w.endpoints[leader : leader+1]})
+	if err != nil {
+		return target{}, err
+	}
+	return w.over(client, leader)
+}
+
+func (w *work) over(connection grpc.ClientConnInterface, leader int) (target, error) {
 	kv, messages := pb.NewKvServiceClient(connection), pb.NewMessageServiceClient(connection)
 	calls := map[string]func(context.Context, uint64) error{
 		"put": func(ctx context.Context, number uint64) error {

@@ -27,7 +27,7 @@ type measured struct {
 	Leader     int     `json:"leader"`
 }
 
-// Drive lets so many callers call, each again as soon as it is answered. Calls that begin in the first quarter are
+// Drive lets so many callers call, each again as soon as it is answered. Calls that end in the first quarter are
 // not measured.
 func drive(ctx context.Context, call func(context.Context, uint64) error, callers int, duration time.Duration) measured {
 	var numbers, failures atomic.Uint64
@@ -42,7 +42,7 @@ func drive(ctx context.Context, call func(context.Context, uint64) error, caller
 				if err := call(ctx, numbers.Add(1)-1); err != nil {
 					failures.Add(1)
 					failed.Do(func() { fmt.Fprintln(os.Stderr, "the first failure:", err) })
-				} else if now := time.Now(); began.After(start) && now.Before(end) {
+				} else if now := time.Now(); now.After(start) && now.Before(end) {
 					latencies[caller] = append(latencies[caller], now.Sub(began))
 				}
 			}

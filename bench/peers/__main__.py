@@ -12,7 +12,7 @@ import click
 
 from bench.peers import report, results
 from bench.peers.comparison import compare, measure
-from bench.peers.contenders import CONTENDERS, Contender
+from bench.peers.contenders import CONTENDERS, Contender, before
 from bench.peers.system import Nodes, System
 
 OPERATIONS = ("put", "get", "send")
@@ -22,9 +22,10 @@ WARM_UP = ("put", "send")
 and what is read must be there."""
 
 
-def _chosen(names: tuple[str, ...]) -> list[Contender]:
+def _chosen(names: tuple[str, ...], program: str | None) -> list[Contender]:
     """Returns those that are installed, and says what is not."""
-    found = [each for each in CONTENDERS if not names or any(name in each.name for name in names)]
+    known = [*CONTENDERS, *(before(program) if program else ())]
+    found = [each for each in known if not names or any(name in each.name for name in names)]
     for system in {each.system.name: each.system for each in found if not each.system.is_installed}.values():
         click.secho(f"NOT MEASURED: {system.name} is not installed ({system.version_command[0]})", fg="red")
     return [each for each in found if each.system.is_installed]
@@ -49,6 +50,9 @@ def _start(contenders: list[Contender], stack: ExitStack, directory: Path) -> di
 @click.option("--callers", multiple=True, default=CALLERS, show_default=True, type=click.IntRange(1))
 @click.option("--only", "names", multiple=True, help="Contenders with this in their name.")
 @click.option(
+    "--before", "program", metavar="PROGRAM", help="The kvraft command of a version to compare with."
+)
+@click.option(
     "--runs", default=5, show_default=True, type=click.IntRange(1), help="Of which the median counts."
 )
 @click.option("--seconds", default=2.0, show_default=True, help="Of each run.")
@@ -65,14 +69,15 @@ def main(
     operations: tuple[str, ...],
     callers: tuple[int, ...],
     names: tuple[str, ...],
+    program: str | None,
     runs: int,
     seconds: float,
     directory: Path,
 ) -> None:
-    """Measures, and writes peers.json, and peers.md and peers.svg of all that is in it."""
+    """Measures, and writes peers.json, and peers.md and peers.png of all that is in it."""
     # Raised like Ctrl-C, so that whatever ends the benchmark ends its nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    contenders = [each for each in _chosen(names) if set(each.operations) & set(operations)]
+    contenders = [each for each in _chosen(names, program) if set(each.operations) & set(operations)]
     with tempfile.TemporaryDirectory(prefix="kvraft-bench-") as place, ExitStack() as stack:
         running = _start(contenders, stack, Path(place))
         for operation in operations:
@@ -90,7 +95,7 @@ def main(
     comparisons = results.load(directory / "peers.json")
     text = report.table(comparisons)
     (directory / "peers.md").write_text(text)
-    report.plot(comparisons, directory / "peers.svg")
+    report.plot(comparisons, directory / "peers.png")
     click.echo(text)
 
 

@@ -1,7 +1,7 @@
 """What is compared.
 
 Every write is answered when a majority has called fsync for it, but where the name says otherwise. kvraft
-applies each write of its pipeline, its library and its gateway exactly once, and queues a message that is
+applies each write of its libraries and its gateway exactly once, and queues a message that is
 sent again within a day once; of the others, JetStream does so for messages with an id, within two minutes.
 """
 
@@ -84,7 +84,9 @@ CONTENDERS = (
         operations=_ALL,
         is_behind_front=True,
     ),
-    Contender(name="kvraft, pipeline", system=kvraft.KVRAFT, load=_load("kvraft-pipeline"), operations=_ALL),
+    Contender(
+        name="kvraft, Go library", system=kvraft.KVRAFT, load=_load("kvraft-pipeline"), operations=_ALL
+    ),
     Contender(
         name="kvraft, Python library",
         system=kvraft.KVRAFT,
@@ -93,3 +95,12 @@ CONTENDERS = (
     ),
 )
 """The first of those that do the same is what the others are compared with."""
+
+
+def before(program: str) -> list[Contender]:
+    """Returns the ways to another version of kvraft, by its `kvraft` command."""
+    system = kvraft.before(program)
+    return [
+        Contender(name=f"before, {way}", system=system, load=_load(load), operations=_ALL)
+        for way, load in (("generated client", "kvraft"), ("Go library", "kvraft-pipeline"))
+    ]

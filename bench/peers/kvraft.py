@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from bench import kvraft_cluster
+from bench.kvraft_cluster import PROGRAM
 from bench.peers.system import Nodes, System
-from bench.processes import running
 from kvraft.client import Client
-from kvraft.ports import free_ports
 
 MAILBOXES = 1_000
 """Of one user each. A queue holds 10,000 messages, and nobody receives meanwhile."""
@@ -20,20 +20,25 @@ MAILBOXES = 1_000
 
 @contextlib.contextmanager
 def _nodes(directory: Path) -> Iterator[Nodes]:
-    (port,) = free_ports(1)
-    logs = directory / "gateway"
-    logs.mkdir()
-    with kvraft_cluster.cluster(directory) as cluster:
+    with (
+        _bare_nodes(PROGRAM, directory) as nodes,
+        kvraft_cluster.gateway(directory, nodes.endpoints) as (front, front_pid),
+    ):
+        yield replace(nodes, front=front, front_pid=front_pid)
+
+
+@contextlib.contextmanager
+def _bare_nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
+    with kvraft_cluster.cluster(directory, program=program) as cluster:
         asyncio.run(_register(cluster.addresses))
-        command = [sys.executable, "-m", "kvraft", "gateway", f"--listen=127.0.0.1:{port}"]
-        endpoints = ",".join(cluster.addresses)
-        with running([[*command, f"--endpoints={endpoints}"]], [port], logs) as (front_pid,):
-            yield Nodes(
-                endpoints=cluster.addresses,
-                pids=cluster.pids,
-                front=f"127.0.0.1:{port}",
-                front_pid=front_pid,
-            )
+        yield Nodes(endpoints=cluster.addresses, pids=cluster.pids)
+
+
+def before(program: str) -> System:
+    """Returns another version, by its `kvraft` command."""
+    return System(
+        name="kvraft before", version_command=[program, "--version"], nodes=partial(_bare_nodes, [program])
+    )
 
 
 async def _register(endpoints: list[str]) -> None:
@@ -42,4 +47,4 @@ async def _register(endpoints: list[str]) -> None:
         await kvraft_cluster.register(client, [f"user{number}" for number in range(MAILBOXES)])
 
 
-KVRAFT = System(name="kvraft", version_command=[sys.executable, "-m", "kvraft", "--version"], nodes=_nodes)
+KVRAFT = System(name="kvraft", version_command=[*PROGRAM, "--version"], nodes=_nodes)

@@ -67,12 +67,12 @@ def plot(comparisons: Sequence[Comparison], file: Path) -> None:
     """Draws operations a second by the number of callers, each operation apart."""
     import matplotlib as mpl
 
-    mpl.use("svg")
+    mpl.use("agg")
     from matplotlib import pyplot
 
-    mpl.rcParams["svg.hashsalt"] = "kvraft"
     operations = list(_by_operation(comparisons))
-    colors = {name: f"C{number}" for number, name in enumerate(_names(comparisons))}
+    palette = mpl.colormaps["tab20"]
+    colors = {name: palette(2 * number % 19) for number, name in enumerate(_names(comparisons))}
     figure, axes = pyplot.subplots(1, len(operations), figsize=(5 * len(operations), 4.6), squeeze=False)
     for (operation, found), axis in zip(operations, axes[0], strict=True):
         for name in _names(found):
@@ -90,4 +90,4 @@ def plot(comparisons: Sequence[Comparison], file: Path) -> None:
         axis.legend(fontsize=7)
     axes[0][0].set_ylabel("a second")
     figure.tight_layout()
-    figure.savefig(file, metadata={"Date": None})
+    figure.savefig(file, dpi=110)
