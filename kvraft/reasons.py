@@ -32,7 +32,7 @@ from kvraft.limits import (
 DOMAIN = "kvraft"
 """The domain of `google.rpc.ErrorInfo`."""
 UNREAD = "unread"
-"""In its metadata, where a stream was refused before anything was read of what its caller sent."""
+"""In its metadata, where a stream was refused before anything was begun of what its caller sent."""
 
 Applied = Literal["no", "unknown"]
 """Whether the call changed anything: for certain not, now and later; or it may have, or may still."""

@@ -1,6 +1,6 @@
 """User data: devices, sessions, contacts, groups and message queues, as rows and commands.
 
-    commands.apply(space, command) -> the response of the command, or Failed
+    commands.apply(space, command) -> the response of the command (of a send: `SendResult`), or Failed
 
 A command is the request of its RPC (`user_data.proto`), checked where it came in; its answer is the response
 without a header. Each command belongs to one user or one group and touches the rows of that owner alone; what

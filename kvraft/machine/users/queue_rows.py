@@ -1,7 +1,7 @@
 """The rows of a queue and of its messages. A disk format: every node must write the same bytes.
 
 Every node reads and writes them for every message, so they have a fixed layout: a field of protobuf costs
-ten times as much as one of these, and a message that is acknowledged need not be parsed.
+more than one of these, and a message that is acknowledged need not be parsed.
 """
 
 from __future__ import annotations
