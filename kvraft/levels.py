@@ -7,23 +7,25 @@ when the cluster is there:
 
     an operation       says `since` in the contract; the door refuses it below that level
     a command, a row   comes of an operation that says so
+    changed behaviour  of an existing command is named in `kvraft.machine.features`
     a frame            is sent if `Configuration.level` allows it
 
 Until an operator raises the level there is a way back to the older version; afterwards that one does not
-start.
+start. A new cluster, including a restored or recovered one, starts at the highest level.
 """
 
 from __future__ import annotations
 
 from kvraft.errors import RequestError
+from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.raft.configuration import Build, Configuration, Member
 from kvraft.reasons import Reason
 from kvraft.version import __version__
 
-OWN = Build(version=__version__, level_min=1, level_max=1)
-"""What this version can do. With what an older one does not know `level_max` rises by one, once a release,
-and `level_min` follows: versions that differ by more never run side by side."""
+OWN = Build(version=__version__, level_min=1, level_max=features.LATEST)
+"""What this version can do. With what an older one does not know `level_max` rises by one, once a release.
+`level_min` stays 1: every version opens the data directories and backups of every release."""
 
 
 class FeatureLevelError(UnknownCommandError):

@@ -23,6 +23,7 @@ Where things are
     caller          who asks, and what of others' they may use
     results, answers         what commands answer, and the same as bytes
     send_result     that of a message, which is bytes from the start
+    features        the feature level of each change in how a command is applied
     work            what commands cost, in units that all nodes count alike
     new_beginning   a state as that of another cluster, which may lack what callers have seen
     snapshot_check  whether a received state can be this node's

@@ -21,7 +21,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvraft.internal.v1 import command_pb2
 from kvraft.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
-from kvraft.machine import erased_answers, keyed_answers, keys, kv, lease_commands
+from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
 from kvraft.machine.errors import UnknownCommandError
@@ -77,6 +77,7 @@ class Machine:
     __slots__ = (
         "_caller",
         "_clients",
+        "_level",
         "_memory_row",
         "_state",
         "_work",
@@ -96,6 +97,7 @@ class Machine:
         self._clients = Clients(state)
         self._caller = NOBODY
         """Whose command is executed."""
+        self._level = features.LATEST
         self.allowance = ENDLESS
         """How much work may be done until `apply` pauses. The caller gives it; it may end below 0."""
         self._work = 0
@@ -108,15 +110,17 @@ class Machine:
         self.touched = Touched()
         """What was done in user data since then."""
 
-    def apply(self, data: bytes, term: int) -> Iterator[AppliedGroup | None]:
+    def apply(self, data: bytes, term: int, level: int = features.LATEST) -> Iterator[AppliedGroup | None]:
         """Applies the `CommandBatch` of one entry, which is of `term`: each group as it is done, and None
-        where it pauses. It must be gone through to the end before another entry is begun.
+        where it pauses. It must be gone through to the end before another entry is begun. `level` is the
+        feature level of the last configuration before the entry.
 
         What is no batch changes nothing, and what is no command of one is answered so: the log holds it on
         every node, each must come to the same, and none could ever start again if it stopped there. What a
         newer version may have meant is another matter. Raises UnknownCommandError, which must stop the node.
         """
         self._begin()
+        self._level = level
         batch = _decode_batch(data)
         if batch is None:
             return
@@ -216,7 +220,7 @@ class Machine:
             case "put":
                 result = kv.put(space, command.put)
             case "user_data":
-                users = UserSpace(space, self.clock_ms, self.touched)
+                users = UserSpace(space, self.clock_ms, self.touched, self._level)
                 done = user_data.apply(users, command.user_data)
                 if not isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._execute_in_steps(users, done)
@@ -244,7 +248,7 @@ class Machine:
             case "renew_leases":
                 result = lease_commands.renew(self._state, command.renew_leases, self.clock_ms)
             case "revoke_lease":
-                users = UserSpace(space, self.clock_ms, self.touched)
+                users = UserSpace(space, self.clock_ms, self.touched, self._level)
                 result = lease_commands.revoke(users, command.revoke_lease)
                 changed = not isinstance(result, Failed)
                 space.work += users.work
@@ -304,7 +308,7 @@ class Machine:
     def _expire(self, space: KvSpace, command: command_pb2.ExpireCommand, term: int) -> bool:
         if command.term != term:
             return False
-        users = UserSpace(space, self.clock_ms, self.touched)
+        users = UserSpace(space, self.clock_ms, self.touched, self._level)
         ended = lease_commands.expire(users, command.lease_ids)
         forgotten, work = self._clients.forget_idle(command.client_ids, self.clock_ms)
         if command.user_data:

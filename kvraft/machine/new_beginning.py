@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kvraft.machine import keys, lease_commands
+from kvraft.machine import features, keys, lease_commands
 from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import keys as user_keys
@@ -35,7 +35,7 @@ def begin_anew(state: StateTransaction) -> None:
     """Makes a state the first one of another cluster."""
     machine = Machine(state)
     machine.skip_to(machine.revision + SKIPPED_REVISIONS)
-    users = UserSpace(KvSpace(state, machine.revision), machine.clock_ms, Touched())
+    users = UserSpace(KvSpace(state, machine.revision), machine.clock_ms, Touched(), features.LATEST)
     lease_commands.end_all(users)
     for row_key, row in _clients(state):
         state.delete(row_key, row)

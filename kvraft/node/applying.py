@@ -128,8 +128,10 @@ class Applying:
                 replica.proposals.applied(group.group_id, group.answers)
 
     def _begin(self, entry: Entry) -> Iterator[AppliedGroup | None]:
-        is_command = entry.kind is EntryKind.COMMAND
-        return self._replica.machine.apply(entry.data, entry.term) if is_command else iter(())
+        if entry.kind is not EntryKind.COMMAND:
+            return iter(())
+        replica = self._replica
+        return replica.machine.apply(entry.data, entry.term, replica.store.applied.configuration.level)
 
     def _pause(self) -> None:
         if not self._replica.machine.is_amid_command:

@@ -98,7 +98,7 @@ def begin_cluster(
             time_ms=time.time_ns() // 1_000_000,  # by the clock that the cluster goes on with
             groups=[command_pb2.CommandGroup(commands=commands)],
         )
-        for _ in machine.apply(batch.SerializeToString(), applied.term):
+        for _ in machine.apply(batch.SerializeToString(), applied.term, identity.founders.level):
             pass
         state.mark_applied(applied.index, applied.term, identity.founders)
         # The history begins with the node that starts here.
@@ -119,7 +119,7 @@ def _apply_all(log: LogStorage, state: StateStore) -> None:
     machine = Machine(state)
     for entry in entries_after(log, state.applied.index):
         if entry.kind is EntryKind.COMMAND:
-            for _ in machine.apply(entry.data, entry.term):
+            for _ in machine.apply(entry.data, entry.term, state.applied.configuration.level):
                 pass
         members = Configuration.decode(entry.data) if entry.kind is EntryKind.CONFIGURATION else None
         if members is not None:
@@ -134,8 +134,8 @@ def _alone(configuration: Configuration, node_id: NodeId, incarnation: int) -> C
         raise DataDirectoryError(
             f"node {node_id} was not a member of its cluster any more: choose another survivor"
         )
-    alone = replace(member, is_voter=True, is_standby=False, incarnation=incarnation)
-    return replace(configuration, records=(alone,))
+    alone = replace(member, is_voter=True, is_standby=False, incarnation=incarnation, build=levels.OWN)
+    return replace(configuration, records=(alone,), level=levels.OWN.level_max)
 
 
 def _copy(state: LayeredState, directory: Path) -> int:

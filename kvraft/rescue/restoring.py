@@ -70,7 +70,7 @@ def restore(file: Path, config: ServerConfig, *, key: bytes | None, erasures: Pa
             generation = _receive(file, key, backup, target / "state")
             with contextlib.closing(open_received(target / "state", generation)) as state:
                 erasures_again, revocations = list(_erasures(state, erased)), list(_revocations(state))
-            identity = _identity(config, backup)
+            identity = _identity(config)
             revision = begin_cluster(
                 target, generation, identity, Term(backup.term), [*erasures_again, *revocations]
             )
@@ -156,7 +156,7 @@ def _command(user_data: user_data_pb2.UserDataCommand) -> bytes:
     return command_pb2.Command(user_data=user_data).SerializeToString()
 
 
-def _identity(config: ServerConfig, backup: Backup) -> Identity:
+def _identity(config: ServerConfig) -> Identity:
     """Returns that of the first node, which votes alone until the others have come."""
     incarnation = new_incarnation()
     founders = first_members(config.initial_members)
@@ -170,5 +170,5 @@ def _identity(config: ServerConfig, backup: Backup) -> Identity:
         cluster_name=config.cluster_name,
         node_id=config.node_id,
         incarnation=incarnation,
-        founders=replace(founders, records=members, level=backup.feature_level),
+        founders=replace(founders, records=members, level=levels.OWN.level_max),
     )

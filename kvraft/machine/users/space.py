@@ -40,15 +40,27 @@ class UserSpace:
 
     Commands look before they write (`kvraft.machine.users`): there is nothing to take back."""
 
-    __slots__ = ("_bodies", "_written", "clock_ms", "looked_at", "revision", "space", "state", "touched")
+    __slots__ = (
+        "_bodies",
+        "_written",
+        "clock_ms",
+        "level",
+        "looked_at",
+        "revision",
+        "space",
+        "state",
+        "touched",
+    )
 
-    def __init__(self, space: KvSpace, clock_ms: int, touched: Touched) -> None:
+    def __init__(self, space: KvSpace, clock_ms: int, touched: Touched, level: int) -> None:
         self.space = space
         """Where what can be watched is recorded."""
         self.state: StateTransaction = space.state
         self.revision = space.revision
         self.clock_ms = clock_ms
         self.touched = touched
+        self.level = level
+        """The feature level at which the command is applied (`kvraft.machine.features`)."""
         self.looked_at = 0
         """Rows that a command looked at besides those it wrote, where they may be many."""
         self._written = 0

@@ -141,9 +141,9 @@ def _time_is_set_back(patch: Patch) -> None:
     """A new leader whose clock is behind sets replicated time back."""
     apply = Machine.apply
 
-    def apply_anew(machine: Machine, data: bytes, term: int) -> object:
+    def apply_anew(machine: Machine, data: bytes, term: int, level: int) -> object:
         machine.clock_ms = 0
-        return apply(machine, data, term)
+        return apply(machine, data, term, level)
 
     patch.setattr(Machine, "apply", apply_anew)
     patch.setattr(LeaderClock, "follow", lambda *_: None)

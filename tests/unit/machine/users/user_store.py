@@ -7,6 +7,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer, Failed, GrantLeaseResult, UserDataResult
 from kvraft.machine.send_result import SendResult
@@ -25,13 +26,14 @@ class UserStore:
     def __init__(self) -> None:
         self.state = OwnedState()
         self.machine = Machine(self.state)
+        self.level = features.LATEST
         self.now_ms = START_MS
 
     def apply(self, command: command_pb2.Command) -> Answer:
         """An entry of one command."""
         group = command_pb2.CommandGroup(origin_id=1, group_id=7, commands=[command.SerializeToString()])
         batch = command_pb2.CommandBatch(version=BATCH_VERSION, time_ms=self.now_ms, groups=[group])
-        (applied,) = self.machine.apply(batch.SerializeToString(), TERM)
+        (applied,) = self.machine.apply(batch.SerializeToString(), TERM, self.level)
         (answer,) = applied.answers
         return answer
 

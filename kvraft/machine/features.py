@@ -1,0 +1,20 @@
+"""The feature level that introduces each change in how an existing command is applied.
+
+An entry is applied at the level of the last configuration before it in the log, which is the same on every
+node and in every replay. A command tests `space.level >= features.NAME`; below that level it must write,
+return and cost exactly what earlier releases did. Released values never change.
+"""
+
+from __future__ import annotations
+
+LATEST = 2
+"""The highest level that this state machine implements."""
+
+DURABLE_REVOCATION = 2
+"""Token revocations outlive the device or user that they name."""
+MONOTONIC_SEQUENCES = 2
+"""A queue never reuses the sequence numbers of a deleted queue."""
+SENDER_COLLAPSE_KEYS = 2
+"""An end user's collapse key replaces only that user's messages."""
+BLOCKED_INVITATIONS = 2
+"""A user is not added to a group by someone they have blocked."""
