@@ -16,9 +16,10 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NoReturn
 
+from kvraft import text_files
 from kvraft.addresses import MemberAddresses, is_loopback
 from kvraft.backup.retention import Retention
-from kvraft.config_values import KEYS, ConfigError, LogFormat, LogLevel, did_you_mean
+from kvraft.config_values import FORMER_KEYS, KEYS, ConfigError, LogFormat, LogLevel, did_you_mean
 from kvraft.invitation import Invitation
 from kvraft.limits import NUMBER_MAX
 from kvraft.node.settings import NodeSettings
@@ -124,8 +125,8 @@ def load_config(
         found.read_file(file)
     # Other names that begin with KVRAFT_ are not ours to judge: Kubernetes makes up KVRAFT_PORT for a
     # service called kvraft, and kvctl has its own.
-    for key in KEYS:
-        variable = environment_variable(key)
+    for name in (*FORMER_KEYS, *KEYS):  # the current name overrides the former one
+        key, variable = FORMER_KEYS.get(name, name), environment_variable(name)
         if variable in environment:
             found.read_text(f"environment variable {variable}", key, environment[variable])
     for key, text in flags.items():
@@ -186,17 +187,21 @@ class _Found:
 
     def read_file(self, path: Path) -> None:
         try:
-            table = tomllib.loads(path.read_text(encoding="utf-8"))
+            table = tomllib.loads(text_files.read_text(path))
         except OSError as error:
             raise ConfigError(f"{path}: cannot be read: {error.strerror}") from None
         except ValueError as error:
             raise ConfigError(f"{path}: is not TOML: {error}") from None
-        for key, value in table.items():
+        names: dict[str, str] = {}
+        for name, value in table.items():
+            key = FORMER_KEYS.get(name.lower(), name.lower())
+            if table[names.setdefault(key, name)] != value:
+                raise ConfigError(f"{path}: {names[key]} and {name} are the same setting; keep only {key}")
             if key not in KEYS:
                 raise ConfigError(
-                    f"{path}: unknown key {key!r}{did_you_mean(key, KEYS)}; the keys are {', '.join(KEYS)}"
+                    f"{path}: unknown key {name!r}{did_you_mean(key, KEYS)}; the keys are {', '.join(KEYS)}"
                 )
-            self._read(f"{path}: {key}", key, value, KEYS[key].from_toml)
+            self._read(f"{path}: {name}", key, value, KEYS[key].from_toml)
 
     def read_text(self, source: str, key: str, text: str) -> None:
         self._read(source, key, text, KEYS[key].from_text)

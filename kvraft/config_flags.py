@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import MISSING, fields
@@ -59,6 +60,15 @@ _FLAG_HELP = {
 }
 
 
+class _RenamedOption(click.Option):
+    """An option that accepts its former names but shows only the first name in the help."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        shown = copy.copy(self)
+        shown.opts = self.opts[:1]
+        return click.Option.get_help_record(shown, ctx)
+
+
 def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -> CommandT:
     """Returns a flag for each key, as text: `kvraft.config` reads and checks them all."""
     defaults = {field.name: field.default for field in fields(ServerConfig) if field.default is not MISSING}
@@ -82,7 +92,9 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
     command = click.option("--insecure", is_flag=True, help="Allow plaintext beyond this machine.")(command)
     return click.option(
         flag("initial_members"),
+        "--member",
         "initial_members",
+        cls=_RenamedOption,
         multiple=True,
         metavar="ID=CLIENT,PEER",
         help="A first member of a new cluster, and its two addresses; once for each.",

@@ -12,6 +12,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Literal, get_args
 
+from kvraft import text_files
 from kvraft.addresses import MemberAddresses, parse_address
 from kvraft.backup.retention import Retention
 from kvraft.invitation import Invitation
@@ -60,14 +61,19 @@ def _text(pattern: str, metavar: str, allowed: str) -> ValueKind:
 
 
 def _one_of(words: Sequence[str], metavar: str) -> ValueKind:
-    return _text("|".join(words), metavar, f"{', '.join(words[:-1])} or {words[-1]}")
+    def read(value: object) -> str:
+        if not isinstance(value, str):
+            raise ValueError(value)
+        return text_files.keyword(value, words)
+
+    return ValueKind(f"{', '.join(words[:-1])} or {words[-1]}", metavar, read, read)
 
 
 def _read_address(value: object) -> str:
     if not isinstance(value, str):
         raise ValueError(value)
-    parse_address(value)
-    return value
+    parse_address(value.strip())
+    return value.strip()
 
 
 def read_directory(value: object) -> Path:
@@ -118,10 +124,6 @@ def _read_boolean(value: object) -> bool:
     return value
 
 
-def _read_boolean_text(text: str) -> bool:
-    return {"true": True, "false": False}[text]
-
-
 def _read_ratio(value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value <= 1:
         raise ValueError(value)
@@ -154,7 +156,7 @@ def _read_members(value: object) -> dict[int, MemberAddresses]:
 def _read_members_text(text: str) -> dict[int, MemberAddresses]:
     tables: list[dict[str, object]] = []
     for word in text.split():
-        match = re.fullmatch(r"([0-9]+)=([^,=]+),([^,=]+)", word)
+        match = re.fullmatch(r"([0-9]+)=([^,=]+),([^,=]+),?", word)
         if match is None:
             raise ValueError(text)
         tables.append({"id": int(match[1]), "client_address": match[2], "peer_address": match[3]})
@@ -234,9 +236,12 @@ KEYS: Mapping[str, ValueKind] = {
     "peer_tls_cert_file": _PEM_FILE,
     "peer_tls_key_file": _PEM_FILE,
     "peer_tls_ca_file": _PEM_FILE,
-    "insecure": ValueKind("true or false", "BOOLEAN", _read_boolean, _read_boolean_text),
+    "insecure": ValueKind("true or false", "BOOLEAN", _read_boolean, text_files.boolean),
 }
 """Every key, and how its value is read."""
+
+FORMER_KEYS: Mapping[str, str] = {"members": "initial_members"}
+"""Names from earlier releases and their current names. Files and environment variables accept both."""
 
 
 def did_you_mean(key: str, known: Mapping[str, object]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import json
 from pathlib import Path
@@ -14,6 +15,7 @@ from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each
 from kvctl.parameters import POSITIVE
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft import text_files
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -65,6 +67,11 @@ def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
             if len(entries) == limit:
                 break
     show_each(settings, entries, _COLUMNS)
+
+
+user_audit = copy.copy(list_)
+"""`kvctl user audit`, the name of `kvctl audit list` in 0.1.0."""
+user_audit.name, user_audit.hidden = "audit", True
 
 
 @audit.command(cls=Command)
@@ -125,7 +132,7 @@ def _missing(entries: Sequence[AuditEntry], file: Path) -> int | None:
     passed over."""
     hashes = {entry.revision: entry.sha256.hex() for entry in entries}
     oldest = entries[0].revision if entries else 0
-    for number, line in enumerate(file.read_text().splitlines(), start=1):
+    for number, line in text_files.read_lines(file):
         try:
             exported = json.loads(line)
             revision, sha256 = int(exported["revision"]), exported["sha256"]

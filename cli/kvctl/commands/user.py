@@ -33,7 +33,7 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
 _NOTE = click.option("--note", default="", metavar="TEXT", help="For the audit entry: who asks, and why.")
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, lazily={"audit": "audit.user_audit"})
 def user() -> None:
     """Export and erase users as a whole.
 
