@@ -33,7 +33,7 @@ class Route(Protocol):
     """Leads to the endpoints that can serve a call."""
 
     async def find(self) -> Endpoint:
-        """Returns the endpoint to ask now. Raises Unavailable if there is none."""
+        """Returns the endpoint to ask now. Raises KvraftError if there is none."""
         ...
 
     def leave(self, endpoint: Endpoint) -> None:
@@ -97,7 +97,7 @@ class Attempts:
                     raise in_doubt(final, maybe_applied=self._maybe_applied) from None
             try:
                 self._endpoint = await self._route.find()
-            except Unavailable as error:
+            except KvraftError as error:
                 self._endpoint = None
                 self.failed(error)
             else:

@@ -11,20 +11,26 @@ import asyncio
 import grpc.aio
 from google.protobuf.message import Message
 
-from kvraft.client.errors import Unavailable
-from kvraft.client.wire.attempts import Attempts
+from kvraft.client.errors import (
+    KvraftError,
+    PermissionDenied,
+    ResourceExhausted,
+    Unauthenticated,
+    Unavailable,
+)
+from kvraft.client.wire.attempts import Attempts, is_retried
 from kvraft.client.wire.background import BackgroundTask
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method, ResponseT
-from kvraft.v1 import cluster_pb2, common_pb2, kv_pb2
+from kvraft.client.wire.status import error_of_attempt
+from kvraft.v1 import cluster_pb2, common_pb2, lease_pb2
 
-_GET = Method("/kvraft.v1.KvService/Get", kv_pb2.GetResponse.FromString)
+_GET_LEASE = Method("/kvraft.v1.LeaseService/GetLease", lease_pb2.GetLeaseResponse.FromString)
 _STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
 ASK_S = 1.0
 ELECTION_S = 2.0
 """How long an election may take until it is asked again."""
-_ANY_KEY = b"\x00"
 
 
 class Leader:
@@ -87,9 +93,8 @@ class Leader:
     async def _ask_who_named_it(self) -> None:
         assert self._heard_at is not None
         status = await _status(self._heard_at)
-        leader = None if status is None else _leader_of(status, self._heard_at)
-        if leader is not None:
-            address, term = leader
+        if status is not None:
+            address, term = _leader_of(status, self._heard_at)
             for endpoint in self._failover.endpoints:
                 if endpoint.address == address:
                     self._found, self._term = endpoint, term
@@ -106,12 +111,17 @@ class Leader:
         return await Attempts(self, self._failover.pacing).call(method, request)
 
     async def find(self) -> Endpoint:
-        """Returns the endpoint of the leader. Raises Unavailable if no endpoint knows it."""
-        if self._found is None:
+        """Returns the endpoint of the leader. Raises Unavailable if no endpoint knows it; Unauthenticated or
+        ResourceExhausted if the endpoints reject the caller."""
+        while self._found is None:
+            self._failover.check_open()
             if self._search is None:
                 self._search = asyncio.ensure_future(self._ask())
                 self._search.add_done_callback(self._searched)
-            self._found = await asyncio.shield(self._search)
+            search = self._search
+            await asyncio.wait((search,))  # the search is shared: cancellation passes in neither direction
+            if not search.cancelled():
+                self._found = search.result()
         return self._found
 
     def _searched(self, search: asyncio.Future[Endpoint]) -> None:
@@ -136,10 +146,13 @@ class Leader:
         given = self._failover.endpoints
         asked = [asyncio.create_task(self._ask_one(endpoint)) for endpoint in given]
         elsewhere: tuple[int, str] | None = None  # the latest term that was told of, and its leader's address
+        rejection: KvraftError | None = None
         try:
             for answered in asyncio.as_completed(asked):
                 leader = await answered
-                if leader is None:
+                if isinstance(leader, Unauthenticated | ResourceExhausted):
+                    rejection = leader  # not final yet: a lagging node may not know a new token or issuer
+                if not isinstance(leader, tuple):
                     continue
                 address, term = leader
                 for endpoint in given:
@@ -153,28 +166,39 @@ class Leader:
                 task.cancel()
             await asyncio.wait(asked)
         if elsewhere is None:
-            raise Unavailable(
+            raise rejection or Unavailable(
                 "no endpoint tells who leads the cluster [NO_LEADER]. Check with `kvctl status` that a "
                 "majority of the nodes is up.",
                 reason="NO_LEADER",
             )
         self._term, address = elsewhere
+        if not address:
+            raise rejection or Unavailable(
+                "the leader is not among the reachable endpoints, and its address is not disclosed "
+                "[NOT_LEADER]. List every node as an endpoint, or connect through a gateway.",
+                reason="NOT_LEADER",
+            )
         if address not in self._elsewhere:
             self._elsewhere[address] = Endpoint(address, self._failover.links)
         return self._elsewhere[address]
 
-    async def _ask_one(self, endpoint: Endpoint) -> tuple[str, int] | None:
-        """Where the leader serves, as this endpoint knows it, and in which term."""
+    async def _ask_one(self, endpoint: Endpoint) -> tuple[str, int] | KvraftError | None:
+        """Returns the leader's address and term according to one endpoint, or that endpoint's error."""
         try:
-            # A linearizable read is answered as soon as somebody leads: until then the node keeps it. The
-            # status alone would have to be asked for again and again while an election lasts, and name the
-            # leader that died.
+            # A node holds a linearizable read until a leader is elected; Status alone would name the dead
+            # leader during an election. GetLease is the read that needs no permission. Its result is unused.
             patience_s = min(ELECTION_S, self._failover.timeout_s)
-            await endpoint.unary(_GET, kv_pb2.GetRequest(key=_ANY_KEY), patience_s)
-        except grpc.aio.AioRpcError:
-            return None
-        status = await _status(endpoint)
-        return None if status is None else _leader_of(status, endpoint)
+            await endpoint.unary(_GET_LEASE, lease_pb2.GetLeaseRequest(lease_id=1), patience_s)
+        except grpc.aio.AioRpcError as failure:
+            if is_retried(error := error_of_attempt(failure, _GET_LEASE, endpoint.address)):
+                return error
+        try:
+            status = await endpoint.unary(_STATUS, cluster_pb2.StatusRequest(), ASK_S)
+        except grpc.aio.AioRpcError as failure:
+            error = error_of_attempt(failure, _STATUS, endpoint.address)
+            # Only a gateway's policy forbids Status, and a gateway routes to the leader itself.
+            return (endpoint.address, self._term) if isinstance(error, PermissionDenied) else error
+        return _leader_of(status, endpoint) if status.header.leader_id else None
 
 
 async def _status(endpoint: Endpoint) -> cluster_pb2.StatusResponse | None:
@@ -186,10 +210,9 @@ async def _status(endpoint: Endpoint) -> cluster_pb2.StatusResponse | None:
     return status if status.header.leader_id else None
 
 
-def _leader_of(status: cluster_pb2.StatusResponse, endpoint: Endpoint) -> tuple[str, int] | None:
-    """Returns where the leader serves that the node at `endpoint` follows, and its term."""
+def _leader_of(status: cluster_pb2.StatusResponse, endpoint: Endpoint) -> tuple[str, int]:
+    """Returns the leader's address and term. The address is empty if the node hides it from the caller."""
     leader_id, term = status.header.leader_id, status.header.term
     if leader_id == status.header.member_id:
         return endpoint.address, term
-    addresses = [member.client_address for member in status.members if member.id == leader_id]
-    return (addresses[0], term) if addresses and addresses[0] else None
+    return next((member.client_address for member in status.members if member.id == leader_id), ""), term

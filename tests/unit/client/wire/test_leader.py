@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from kvraft.addresses import MemberAddresses
+from kvraft.client import Unauthenticated, Unavailable
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import ELECTION_S, Leader
 from kvraft.v1 import cluster_pb2
 from tests.fakes.one_node import one_node
+from tests.unit.client.secured import enable_auth, user_token
 from tests.unit.rpc.fake_node import FakeNode
 
 PATIENCE_S = 10.0
 
 
-async def found(endpoints: str) -> str:
-    failover = Failover(endpoints, timeout_s=PATIENCE_S)
+async def found(endpoints: str, token: str | None = None) -> str:
+    failover = Failover(endpoints, timeout_s=PATIENCE_S, token=token)
     leader = Leader(failover)
     try:
         return (await leader.find()).address
@@ -122,5 +126,42 @@ def test_an_endpoint_that_leads_comes_before_the_address_that_others_tell() -> N
             leader.node.lead()
             assert await found(f"{follower.endpoints},{leader.endpoints}") == leader.addresses[0]
             assert await found(follower.endpoints) == "192.0.2.1:1"
+
+    asyncio.run(run())
+
+
+def test_discovery_needs_authentication_but_no_permission() -> None:
+    async def run() -> None:
+        async with one_node() as served:
+            served.node.lead()
+            for token in (await enable_auth(served), user_token("ann")):
+                served.node.waits.clear()
+                assert await found(served.endpoints, token) == served.addresses[0]
+                assert "fresh" in served.node.waits, "it would have waited for an election"
+            for bad in (None, "kvr1_unknown", user_token("ann", lifetime_s=-3_600)):
+                with pytest.raises(Unauthenticated):
+                    await found(served.endpoints, bad)
+
+    asyncio.run(run())
+
+
+def test_a_node_that_does_not_know_the_token_yet_does_not_fail_discovery() -> None:
+    async def run() -> None:
+        async with one_node() as lagging, one_node() as leader:
+            leader.node.lead()
+            await enable_auth(lagging)
+            token = await enable_auth(leader)
+            assert await found(f"{lagging.endpoints},{leader.endpoints}", token) == leader.addresses[0]
+
+    asyncio.run(run())
+
+
+def test_without_member_addresses_the_leader_must_be_an_endpoint() -> None:
+    async def run() -> None:
+        async with one_node() as follower, one_node() as leader:
+            leader.node.lead()
+            assert await found(f"{follower.endpoints},{leader.endpoints}") == leader.addresses[0]
+            with pytest.raises(Unavailable, match="List every node"):
+                await found(follower.endpoints)
 
     asyncio.run(run())
