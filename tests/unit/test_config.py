@@ -162,7 +162,7 @@ def test_a_file_that_cannot_be_read(path: Path) -> None:
         load(path)
     assert "is not TOML" in refused_file(path, "node_id = ")
     path.write_bytes(b"\xff")
-    with pytest.raises(ConfigError, match="is not TOML"):
+    with pytest.raises(ConfigError, match="line 1: invalid byte 0xff"):
         load(path)
 
 
@@ -310,7 +310,7 @@ def test_an_address_is_host_and_port(text: str, host: str, port: int) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *("", "host", ":1", "host:", "host:0", "host:65536", "host:x", "host:-1", "host:\u0661", "host:1 "),
+        *("", "host", ":1", "host:", "host:0", "host:65536", "host:x", "host:-1", "host:\u0661", "host :1"),
         *(
             "::1:7001",
             "[::1]",
@@ -415,3 +415,19 @@ def test_a_running_node_takes_all_changes_or_none() -> None:
     with pytest.raises(ConfigError, match="segment_bytes changed, which needs a restart"):
         reloaded(running, replace(found, segment_bytes=65_536))
     assert {each.name for each in fields(ServerConfig)} > RELOADABLE
+
+
+def test_the_former_name_of_initial_members(path: Path) -> None:
+    path.write_text(FILE)
+    expected = load(path)
+    path.write_text(FILE.replace("initial_members", "members"))
+    assert load(path) == expected
+    assert len(load(path, {"KVRAFT_MEMBERS": MEMBERS}).initial_members) == 3
+    assert "are the same setting" in refused_file(path, FILE + "members = []")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_encoding_and_letter_case_do_not_matter(path: Path, encoding: str) -> None:
+    path.write_text(FILE + 'Log_Level = "DEBUG"\n', encoding=encoding, newline="\r\n")
+    config = load(path, {"KVRAFT_INSECURE": "True"}, log_format="JSON")
+    assert (config.log_level, config.log_format, config.insecure) == ("debug", "json", True)
