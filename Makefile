@@ -111,16 +111,13 @@ types: install tools ## mypy, strict
 	$(BIN)/mypy
 
 # Tests of clusters of real nodes, two files at a time on each processor, once all others are done, because they
-# wait more than they work. The machine may be too busy for one of them: what fails is tried once more alone,
-# and named.
-NODES := $(addprefix tests/,clients cluster crashpoints docs golden hostile powerloss)
+# wait more than they work.
+NODES := $(addprefix tests/,clients cluster compat crashpoints docs golden hostile powerloss)
 
 .PHONY: test
 test: install tools ## every test, ten minutes on 2 cores
-	$(BIN)/python -m pytest -m 'not toolchain' --numprocesses=auto --dist=worksteal $(NODES:%=--ignore=%)
-	$(BIN)/python -m pytest -m 'not toolchain' --numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(NODES) || { \
-		printf '\n%s\n' '=== FAILED beside other tests: once more, alone ===' && \
-		$(BIN)/python -m pytest --last-failed --last-failed-no-failures=none $(NODES); }
+	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal $(NODES:%=--ignore=%)
+	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(NODES)
 
 NEWEST := 3.14
 
@@ -134,18 +131,18 @@ test-newest: ## what needs no nodes, on the newest Python: conda-forge has it wh
 	test -n "$$python" || { echo "SKIPPED: there is no Python $(NEWEST), and no micromamba to install it" >&2; exit 0; }; \
 	test -x $(VENV)/newest/bin/python || $$python -m venv $(VENV)/newest; \
 	$(VENV)/newest/bin/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'; \
-	$(VENV)/newest/bin/python -m pytest -m 'not toolchain' --numprocesses=auto --dist=worksteal tests/unit
+	$(VENV)/newest/bin/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal tests/unit
 
 .PHONY: test-oldest
 test-oldest: install ## the command line and the disk, on the oldest libraries that pyproject.toml lets in
 	@test -x $(VENV)/oldest/bin/python || $(BIN)/python -m venv $(VENV)/oldest
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
-	$(VENV)/oldest/bin/python -m pytest --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
+	$(VENV)/oldest/bin/python -m pytest -m 'not nightly' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
 .PHONY: clients
 clients: install ## the libraries in clients/, examples/ and etcd's clients, of the languages that are installed here
-	$(BIN)/python -m pytest -m toolchain --numprocesses=auto --dist=loadscope tests/clients \
+	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope tests/clients \
 		tests/cluster/test_etcd.py tests/cluster/test_load_generator.py
 
 SEEDS ?= 1..300

@@ -62,6 +62,7 @@ def _outcomes(budget_s: float) -> Iterator[Outcome]:
     yield _repeat("client libraries", 0, lambda _: ["tests.clients"])
     yield _repeat("REST as described", 0, lambda seed: ["tests.cluster.openapi_fuzz", str(seed)])
     yield _repeat("a gateway under abuse", 0, lambda seed: ["tests.cluster.gateway_abuse", str(seed)])
+    yield _repeat("long tests", 0, lambda _: ["pytest", "-q", "-m", "nightly"])
     yield _repeat("image", 0, lambda _: ["tests.deploy.image"])
     yield _repeat("rolling upgrade", 0, lambda _: ["pytest", "-q", "tests/cluster/rolling_upgrade.py"])
     yield _repeat("changing members", 0, lambda _: ["pytest", "-qs", "tests/cluster/tour.py"])
