@@ -28,6 +28,7 @@ What they share, and the processes around them:
     web, web_server      what these three have in common, and h2corn under the first two
     ops, histogram       what those who run a node see of it, and how times are counted
     dev, demo            a cluster on this machine, to work with or to watch
+    local                its credentials and child processes
     tls                  encrypted links, for clients and among nodes
     testing              the same for the tests of applications
     rescue               what can be done with data directories when a majority is lost

@@ -23,7 +23,7 @@ from kvraft.logs import configure_logs
 from kvraft.rescue.commands import inspect, recover, restore
 from kvraft.tls.commands import certs
 from kvraft.usage import check_python, refuse
-from kvraft.version import described
+from kvraft.version import __version__, described
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 T = TypeVar("T")
@@ -175,6 +175,12 @@ def show_config(
     help="The first of two ports for each node: clients, then peers.",
 )
 @click.option("--secure", is_flag=True, help="Encrypt all links; the certificates lie in DATA_DIR/certs.")
+@click.option(
+    "--auth",
+    is_flag=True,
+    help="Use the production configuration: mTLS, RBAC with a least-privilege service role, a local JWT "
+    "issuer and the gateway. Tokens are stored in DATA_DIR/auth.",
+)
 @click.option("--gateway", is_flag=True, help="Serve REST too, at the port behind those of the nodes.")
 @click.option(
     "--etcd",
@@ -185,7 +191,14 @@ def show_config(
     help="Serve etcd's clients too, here or at 127.0.0.1:2379.",
 )
 def dev(
-    *, nodes: int, data_dir: Path, base_port: int, secure: bool, gateway: bool, etcd_address: str | None
+    *,
+    nodes: int,
+    data_dir: Path,
+    base_port: int,
+    secure: bool,
+    auth: bool,
+    gateway: bool,
+    etcd_address: str | None,
 ) -> None:
     """Runs a cluster on this machine until Ctrl-C, and keeps its data for the next time.
 
@@ -202,8 +215,41 @@ def dev(
         secure=secure,
         gateway=gateway,
         etcd_address=etcd_address,
+        auth=auth,
     )
     sys.exit(code)
+
+
+@main.command("dev-token")
+@click.argument("user_id", metavar="USER")
+@click.option("--data-dir", type=_Directory(), required=True, help="Data directory of `kvraft dev --auth`.")
+@click.option("--device", default="", help="Restrict the token to this device ID (default: all devices).")
+@click.option(
+    "--lifetime-s",
+    type=click.IntRange(1, 86_400),
+    default=3_600,
+    show_default=True,
+    help="Token lifetime in seconds.",
+)
+def dev_token(*, user_id: str, data_dir: Path, device: str, lifetime_s: int) -> None:
+    """Print a development JWT for an end user.
+
+    The token is signed by the local issuer of `kvraft dev --auth`.
+    """
+    from kvraft.local.issuer import LocalIssuer
+
+    if not LocalIssuer.exists(data_dir):
+        refuse(f"{data_dir} has no JWT issuer: run `kvraft dev --auth --data-dir {data_dir}` first")
+    try:
+        click.echo(LocalIssuer(data_dir).mint(user_id, device_id=device, lifetime_s=lifetime_s))
+    except ValueError as error:
+        refuse(str(error))
+
+
+@main.command(hidden=True)
+def version() -> None:
+    """Print the version number."""
+    click.echo(__version__)
 
 
 @main.command()

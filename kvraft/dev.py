@@ -13,16 +13,19 @@ from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
+from shlex import quote
 
 import click
 
 from kvraft import exit_codes, signals
 from kvraft.addresses import AddressError, MemberAddresses, check_address
 from kvraft.child_nodes import gateway_log_path, log_path, loopback_members, start_gateway, start_node
-from kvraft.client import Client, KvraftError, Role
+from kvraft.client import Client, DeadlineExceeded, KvraftError, Role, Unavailable
 from kvraft.copyable import Copyable
 from kvraft.etcd.server import EtcdServer
 from kvraft.gateway.backend import Backend
+from kvraft.local.auth import LocalAuth
+from kvraft.local.issuer import LocalIssuer
 from kvraft.storage.log import read_identity
 from kvraft.tls.local import LocalCertificates
 
@@ -55,10 +58,13 @@ def run(
     secure: bool,
     gateway: bool = False,
     etcd_address: str | None = None,
+    auth: bool = False,
 ) -> int:
     """Runs the cluster until a signal; the exit code. With `secure` links are encrypted, with certificates
     that lie beside the data. With `gateway` there is one, at the port behind those of the nodes. With
-    `etcd_address` etcd's clients are served there."""
+    `etcd_address` etcd's clients are served there. `auth` implies `secure` and `gateway`, and enables
+    RBAC."""
+    secure, gateway = secure or auth, gateway or auth
     members = loopback_members(nodes, base_port)
     gateway_address = f"127.0.0.1:{base_port + 2 * nodes}" if gateway else None
     try:
@@ -68,17 +74,32 @@ def run(
         if etcd_address is not None:
             _check_etcd_address(etcd_address)
         _check_data(data_directory, members)
+        if not auth and LocalIssuer.exists(data_directory):
+            raise _Refused(
+                f"{data_directory} holds a cluster with RBAC enabled: add --auth, or use another --data-dir",
+                exit_codes.DATA_DIRECTORY_REFUSED,
+            )
         data_directory.mkdir(parents=True, exist_ok=True)
         for node_id in members:
             log_path(data_directory, node_id).open("ab").close()
         certificates = LocalCertificates(data_directory / "certs", members) if secure else None
+        credentials = LocalAuth(data_directory, certificates) if auth and certificates else None
     except _Refused as refusal:
         click.echo(f"kvraft: {refusal}", err=True)
         return refusal.exit_code
-    except OSError as error:
+    except (OSError, ValueError) as error:
         click.echo(f"kvraft: the data directory {data_directory} cannot be used: {error}", err=True)
         return exit_codes.DATA_DIRECTORY_REFUSED
-    return asyncio.run(_run(members, data_directory, certificates, gateway_address, etcd_address))
+    return asyncio.run(
+        _run(
+            members,
+            data_directory,
+            certificates,
+            credentials,
+            gateway_address=gateway_address,
+            etcd_address=etcd_address,
+        )
+    )
 
 
 class _Refused(Copyable):
@@ -133,6 +154,8 @@ async def _run(
     members: Mapping[int, MemberAddresses],
     data_directory: Path,
     certificates: LocalCertificates | None,
+    credentials: LocalAuth | None,
+    *,
     gateway_address: str | None,
     etcd_address: str | None,
 ) -> int:
@@ -157,7 +180,9 @@ async def _run(
         click.echo(f"export KVRAFT_ENDPOINTS={endpoints}")
         if tls is not None:
             click.echo(tls.exports)
-        if gateway_address is not None:
+        if credentials is not None:
+            await _enable_auth(credentials, endpoints, data_directory, nodes, stopping)
+        if gateway_address is not None and not stopping.is_set():
             process = start_gateway(
                 directory=data_directory, members=members, address=gateway_address, tls=tls
             )
@@ -167,11 +192,34 @@ async def _run(
                 server = EtcdServer(Backend(endpoints, tls, 5.0), (f"http://{etcd_address}",))
                 await stack.enter_async_context(server.serving(etcd_address))
                 click.echo(f"export ETCDCTL_ENDPOINTS={etcd_address}")
-            client = await stack.enter_async_context(Client(endpoints, tls=tls, timeout_s=2))
+            observer_tls = tls if credentials is None else credentials.admin_tls
+            client = await stack.enter_async_context(Client(endpoints, tls=observer_tls, timeout_s=2))
             return await _watch(nodes, gateway, client, stopping)
+    except _Refused as refusal:
+        click.echo(f"kvraft: {refusal}", err=True)
+        return refusal.exit_code
     finally:
         for child in [*nodes, *([] if gateway is None else [gateway])]:
             _kill(child)
+
+
+async def _enable_auth(
+    credentials: LocalAuth, endpoints: str, directory: Path, nodes: list[_Child], stopping: asyncio.Event
+) -> None:
+    """Enables RBAC as soon as there is a leader, and prints how to authenticate. Raises _Refused."""
+    while not stopping.is_set():
+        try:
+            await asyncio.to_thread(credentials.provision, endpoints, timeout_s=2)
+        except KvraftError as error:
+            has_quorum = 2 * sum(node.process.poll() is None for node in nodes) > len(nodes)
+            if not has_quorum or not isinstance(error, Unavailable | DeadlineExceeded):
+                problem = f"cannot enable RBAC: {error}; the node logs are in {directory}"
+                raise _Refused(problem, exit_codes.UNEXPECTED) from None
+        else:
+            click.echo(f"export KVRAFT_TOKEN_FILE={quote(str(credentials.service_token_file))}")
+            click.echo(f"# administrator: kvctl --token-file {quote(str(credentials.admin_token_file))} ...")
+            click.echo(f"# end-user JWT: kvraft dev-token --data-dir {quote(str(directory))} USER")
+            return
 
 
 async def _watch(nodes: list[_Child], gateway: _Child | None, client: Client, stopping: asyncio.Event) -> int:

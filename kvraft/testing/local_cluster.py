@@ -13,7 +13,7 @@ import subprocess
 import time
 from pathlib import Path
 from types import TracebackType
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 from kvraft.child_nodes import (
     TemporaryDirectory,
@@ -28,7 +28,10 @@ from kvraft.ports import free_ports
 from kvraft.tls.files import TlsFiles
 from kvraft.tls.local import LocalCertificates
 
-START_S = 20.0
+if TYPE_CHECKING:
+    from kvraft.local.auth import LocalAuth
+
+START_S = 60.0
 """How long a leader may take to be there, on however slow a machine."""
 _FLAGS = ("--election-timeout-ms=300", "--heartbeat-interval-ms=60", "--segment-bytes=4194304")
 _POLL_S = 0.02
@@ -46,17 +49,22 @@ class LocalCluster:
     killed. No setting of this process (KVRAFT_ variables, proxies) reaches them.
     """
 
-    def __init__(self, nodes: int = 3, *, secure: bool = False, gateway: bool = False) -> None:
-        """With `secure` all links are encrypted, and clients need `tls`. With `gateway` (`pip install
-        'kvraft[gateway]'`) REST is served too."""
+    def __init__(
+        self, nodes: int = 3, *, secure: bool = False, gateway: bool = False, auth: bool = False
+    ) -> None:
+        """`secure` enables mTLS on all connections; clients need `tls`. `gateway` starts an HTTP gateway,
+        which needs the `gateway` extra. `auth` is the production configuration: both of these, RBAC and a
+        local JWT issuer; clients also need `service_token`, `admin_token` or a `user_token`."""
         if nodes < 1:
             raise ValueError(f"nodes is {nodes}: a cluster has at least one")
         self._members = loopback_members(nodes)
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._directory: TemporaryDirectory | None = None
-        self._is_secure = secure
+        self._is_secure = secure or auth
+        self._has_auth = auth
+        self._auth: LocalAuth | None = None
         self._certificates: LocalCertificates | None = None
-        self._gateway_port = free_ports(1)[0] if gateway else None
+        self._gateway_port = free_ports(1)[0] if gateway or auth else None
         self._gateway: subprocess.Popen[bytes] | None = None
 
     @property
@@ -77,6 +85,32 @@ class LocalCluster:
         return None if self._certificates is None else self._certificates.caller
 
     @property
+    def service_token(self) -> str:
+        """The token of a least-privilege service: it can write all users' data and the keys under `chat/`,
+        and read the keys under `config/`."""
+        return self._credentials.service_token
+
+    @property
+    def admin_token(self) -> str:
+        """The token of an administrator, who has every permission."""
+        return self._credentials.admin_token
+
+    def user_token(
+        self, user_id: str, *, device_id: str = "", lifetime_s: float = 3_600, issued_s: float | None = None
+    ) -> str:
+        """Returns a JWT for an end user, or for one of the user's devices. It is valid for `lifetime_s` from
+        `issued_s` (Unix time; default: now), plus 60 s of tolerated clock skew. Raises ValueError."""
+        return self._credentials.issuer.mint(
+            user_id, device_id=device_id, lifetime_s=lifetime_s, issued_s=issued_s
+        )
+
+    @property
+    def _credentials(self) -> LocalAuth:
+        if self._auth is None:
+            raise ValueError("this cluster has no tokens: use `with LocalCluster(auth=True)`")
+        return self._auth
+
+    @property
     def node_ids(self) -> list[int]:
         """All of them, running or not."""
         return list(self._members)
@@ -88,7 +122,8 @@ class LocalCluster:
     def leader(self) -> int:
         """Waits for a leader and names it. Raises LocalClusterError."""
         deadline = time.monotonic() + START_S
-        with SyncClient(self.endpoints, tls=self.tls, timeout_s=1.0) as client:
+        tls = self.tls if self._auth is None else self._auth.admin_tls
+        with SyncClient(self.endpoints, tls=tls, timeout_s=1.0) as client:
             while time.monotonic() < deadline:
                 running = [each for each, process in self._processes.items() if process.poll() is None]
                 for node_id in running:
@@ -142,6 +177,8 @@ class LocalCluster:
             for node_id in self._members:
                 self.start(node_id)
             self.leader()
+            if self._has_auth:
+                self._enable_auth()
             if self._gateway_port is not None:
                 self._start_gateway(f"127.0.0.1:{self._gateway_port}")
         except BaseException:
@@ -153,6 +190,13 @@ class LocalCluster:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._end()
+
+    def _enable_auth(self) -> None:
+        from kvraft.local.auth import LocalAuth  # slow to import, and pytest loads this module in every run
+
+        assert self._certificates is not None
+        self._auth = LocalAuth(self._path, self._certificates)
+        self._auth.provision(self.endpoints, timeout_s=START_S)
 
     def _start_gateway(self, address: str) -> None:
         """Starts it and waits until it serves. Raises LocalClusterError."""

@@ -19,7 +19,9 @@ class LocalCertificates:
 
         is_new = not directory.exists()
         authorities = Authorities.create(directory, "local") if is_new else Authorities(directory)
-        self.caller = authorities.certify_caller("client")
+        self.certify = authorities.certify_caller
+        """Issues a client certificate with the given common name."""
+        self.caller = self.certify("client")
         self._flags: dict[int, list[str]] = {}
         for node_id in node_ids:
             made = authorities.certify_node(node_id, HOSTS)

@@ -14,7 +14,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from kvraft.child_nodes import loopback_members, serve_command
-from kvraft.client import Client, KeyRange, KvraftError, Role, Status
+from kvraft.client import Client, KeyRange, KvraftError, Role, Status, TlsFiles
+from kvraft.local.auth import LocalAuth
+from kvraft.tls.local import LocalCertificates
 from tests.cluster.forked import ForkedNode
 
 PATIENCE_S = 60.0
@@ -50,14 +52,26 @@ async def run(program: str, *words: str | Path) -> str:
     return ran.stdout
 
 
+def tls_flags(tls: TlsFiles | None) -> list[str]:
+    """The flags with which kvctl or a gateway connects to nodes."""
+    if tls is None:
+        return []
+    return [f"--ca-file={tls.ca_file}", f"--cert-file={tls.cert_file}", f"--key-file={tls.key_file}"]
+
+
 class Cluster:
     """A cluster of child processes on loopback, with a data directory and a log file for each node. The files
     of their logs are small, as each node begins by filling one with zeros."""
 
-    def __init__(self, directory: Path, *, nodes: int = 3, flags: Iterable[str] = ()) -> None:
+    def __init__(
+        self, directory: Path, *, nodes: int = 3, flags: Iterable[str] = (), auth: bool = False
+    ) -> None:
+        """`auth`: mTLS and RBAC as in `kvraft dev --auth`; `client` then has the least-privilege role."""
         directory.mkdir(exist_ok=True)
         self.directory = directory
         self.members = loopback_members(nodes)
+        self.certificates = LocalCertificates(directory / "certs", self.members) if auth else None
+        self.auth = LocalAuth(directory, self.certificates) if auth else None
         self.flags = ["--segment-bytes=4194304", *flags]
         self.own_flags: dict[int, list[str]] = {}
         """Of some nodes, besides."""
@@ -74,10 +88,16 @@ class Cluster:
                 self.start(node_id)
             await self.leader()
             await eventually(all_serve, "every node serves")
+            await self.provision()
         except BaseException as error:
             await self._end(error)
             raise
         return self
+
+    async def provision(self) -> None:
+        """Enables RBAC if the cluster is secured, and replaces the tokens that a restore has dropped."""
+        if self.auth is not None:
+            await asyncio.to_thread(self.auth.provision, self.endpoints, timeout_s=PATIENCE_S)
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         await self._end(error)
@@ -102,10 +122,33 @@ class Cluster:
     def endpoints(self) -> str:
         return ",".join(member.client_address for member in self.members.values())
 
-    def client(self, *node_ids: int, timeout_s: float = PATIENCE_S) -> Client:
-        """A client of these nodes, or of all."""
-        chosen = node_ids or self.node_ids
-        return Client(",".join(self.members[each].client_address for each in chosen), timeout_s=timeout_s)
+    @property
+    def tls(self) -> TlsFiles | None:
+        """A client certificate that belongs to no principal."""
+        return self.certificates and self.certificates.caller
+
+    @property
+    def service_token(self) -> str | None:
+        return self.auth and self.auth.service_token
+
+    @property
+    def admin_token(self) -> str | None:
+        return self.auth and self.auth.admin_token
+
+    def user_token(self, user_id: str, **options) -> str:
+        return self.auth.issuer.mint(user_id, **options)
+
+    def client(self, *node_ids: int, timeout_s: float = PATIENCE_S, token: str | None = None) -> Client:
+        """A client of these nodes, or of all; by default with the least-privilege role."""
+        token = token or (self.auth and self.auth.service_token_file)
+        return Client(self._addresses(node_ids), tls=self.tls, token=token, timeout_s=timeout_s)
+
+    def admin(self, *node_ids: int, timeout_s: float = PATIENCE_S) -> Client:
+        """A client with every permission."""
+        return Client(self._addresses(node_ids), tls=self.auth and self.auth.admin_tls, timeout_s=timeout_s)
+
+    def _addresses(self, node_ids: Iterable[int]) -> list[str]:
+        return [self.members[each].client_address for each in node_ids or self.node_ids]
 
     def data_directory(self, node_id: int) -> Path:
         return self.directory / f"node{node_id}"
@@ -134,7 +177,8 @@ class Cluster:
             members=self.members,
         )
         assert command[1:3] == ["-m", "kvraft"]
-        flags = [*self.flags, *self.own_flags.get(node_id, ())]
+        certificates = self.certificates.flags(node_id) if self.certificates else ()
+        flags = [*certificates, *self.flags, *self.own_flags.get(node_id, ())]
         if node_id not in self.programs and open_files is None:
             self.processes[node_id] = ForkedNode([*command[3:], *flags], self._log_path(node_id))
             return
@@ -170,7 +214,7 @@ class Cluster:
         found: list[Status] = []
         for node_id in node_ids or self.node_ids:
             if self.processes[node_id].poll() is None:
-                async with self.client(node_id, timeout_s=1.0) as client:
+                async with self.admin(node_id, timeout_s=1.0) as client:
                     try:
                         found.append(await client.cluster.status())
                     except KvraftError:
@@ -208,10 +252,11 @@ class Cluster:
 async def restore(saved: Path, old: Cluster, directory: Path, *flags: str) -> tuple[Cluster, str]:
     """Makes the first node of a new cluster, whose nodes have the addresses of the old ones. Returns the
     cluster, not started, and what `kvraft restore` says."""
-    new = Cluster(directory)
-    new.members = old.members
+    new = Cluster(directory, nodes=len(old.members))
+    new.members, new.certificates, new.auth = old.members, old.certificates, old.auth
     members = [f"--initial-member={n}={m.client_address},{m.peer_address}" for n, m in new.members.items()]
-    node = ["--node-id=2", "--cluster-name=test", f"--data-dir={new.data_directory(2)}"]
+    first = min(2, len(new.members))
+    node = [f"--node-id={first}", "--cluster-name=test", f"--data-dir={new.data_directory(first)}"]
     return new, await run("kvraft", "restore", saved, *flags, *node, *members)
 
 
@@ -273,11 +318,11 @@ class Load:
 
     async def _write(self, number: int, client: Client) -> None:
         seen = 0
-        counter = b"counter/%d" % number
+        counter = b"chat/counter/%d" % number
         for step in range(1, 1_000_000):
             if self._stop:
                 return
-            key, value = b"load/%d/%d" % (number, step), os.urandom(16).hex().encode()
+            key, value = b"chat/load/%d/%d" % (number, step), os.urandom(16).hex().encode()
             try:
                 await client.kv.put(key, value)
                 self.acknowledged[key] = value
@@ -301,7 +346,9 @@ class Load:
         assert self.acknowledged, "nothing was ever acknowledged: the test proves nothing"
         for node_id in self.cluster.node_ids:
             async with self.cluster.client(node_id) as client:
-                found = {kv.key: kv.value async for kv in client.kv.stream_range(KeyRange.prefix(b"load/"))}
+                found = {
+                    kv.key: kv.value async for kv in client.kv.stream_range(KeyRange.prefix(b"chat/load/"))
+                }
             lost = [key for key, value in self.acknowledged.items() if found.get(key) != value]
             assert not lost, f"node {node_id} lost {len(lost)} of {len(self.acknowledged)}: {lost[:5]}"
         await self.cluster.assert_equal_states()

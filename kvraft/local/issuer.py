@@ -1,0 +1,80 @@
+"""A JWT issuer for development. It stands in for the application's login service."""
+
+from __future__ import annotations
+
+import json
+import time
+from pathlib import Path
+
+import jwt
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from jwt.algorithms import ECAlgorithm
+
+from kvraft.limits import DAY_MS
+from kvraft.local.private_files import write_private
+
+NAME = "kvraft-dev"
+AUDIENCE = "chat"
+_ALGORITHM = "ES256"
+_KEY_ID = "dev"
+_KEY_FILE = Path("auth", "issuer-key.pem")
+
+
+class LocalIssuer:
+    """Signs end-user tokens with a key that is stored in a local cluster's directory."""
+
+    def __init__(self, directory: Path) -> None:
+        """Loads the key. Raises OSError, ValueError."""
+        path = directory / _KEY_FILE
+        try:
+            key = serialization.load_pem_private_key(path.read_bytes(), None)
+        except (ValueError, TypeError):
+            key = None
+        if not isinstance(key, ec.EllipticCurvePrivateKey):
+            raise ValueError(
+                f"{path} is not an EC private key; delete it, and `kvraft dev --auth` creates one"
+            )
+        self._key = key
+
+    @staticmethod
+    def exists(directory: Path) -> bool:
+        """Returns whether the directory has a key."""
+        return (directory / _KEY_FILE).exists()
+
+    @classmethod
+    def load_or_create(cls, directory: Path) -> LocalIssuer:
+        """Generates the key unless it exists. Raises OSError, ValueError."""
+        if not cls.exists(directory):
+            pem = ec.generate_private_key(ec.SECP256R1()).private_bytes(
+                serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+            )
+            write_private(directory / _KEY_FILE, pem)
+        return cls(directory)
+
+    @property
+    def jwks(self) -> str:
+        """The public key as a JSON Web Key Set."""
+        key = ECAlgorithm.to_jwk(self._key.public_key(), as_dict=True)
+        return json.dumps({"keys": [{**key, "kid": _KEY_ID, "alg": _ALGORITHM, "use": "sig"}]})
+
+    def mint(
+        self, user_id: str, *, device_id: str = "", lifetime_s: float = 3_600, issued_s: float | None = None
+    ) -> str:
+        """Returns a JWT for a user, or for one of the user's devices. It is valid for `lifetime_s` from
+        `issued_s` (Unix time; default: now). Raises ValueError."""
+        if not user_id:
+            raise ValueError("the user ID is empty")
+        if not 1 <= lifetime_s <= DAY_MS // 1_000:
+            raise ValueError(f"the lifetime is {lifetime_s:g} s; it must be between 1 s and 24 hours")
+        issued_s = int(time.time() if issued_s is None else issued_s)
+        claims = {
+            "iss": NAME,
+            "aud": AUDIENCE,
+            "sub": user_id,
+            "iat": issued_s,
+            "exp": issued_s + int(lifetime_s),
+        }
+        if device_id:
+            claims["dev"] = device_id
+        return jwt.encode(claims, self._key, _ALGORITHM, headers={"kid": _KEY_ID})
