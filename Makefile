@@ -9,8 +9,6 @@ PUBLIC_PROTOS := $(wildcard protos/kvraft/v1/*.proto)
 GENERATED := kvraft/v1 kvraft/internal/v1 kvraft/etcd/v3
 PROTOS := $(foreach part,$(GENERATED),$(wildcard protos/$(part)/*.proto))
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
-# What the contract must stay compatible with: the last release, or main while there is none.
-BASE ?= $(shell git describe --tags --abbrev=0 2>/dev/null || git rev-parse --verify --quiet origin/main || echo main)
 
 .DEFAULT_GOAL := help
 
@@ -66,10 +64,8 @@ protos-lint: install ## buf's STANDARD lint over protos/
 	cd protos && ../$(BIN)/buf lint
 
 .PHONY: protos-breaking
-protos-breaking: install ## prove that clients of the last release (BASE=...) can speak with this one
-	@tmp=$$(mktemp -d) && trap 'rm -rf $$tmp' EXIT && \
-	git archive $(BASE) protos | tar -x -C $$tmp && \
-	cd protos && ../$(BIN)/buf breaking --against $$tmp/protos
+protos-breaking: install ## check protos/ for breaking changes against every release
+	@$(BIN)/python -m pytest -q tests/compat/test_protos.py
 
 .PHONY: docs
 docs: install ## the documentation as a site, in dist/docs/site, with all that is made from the code

@@ -12,6 +12,7 @@ What they share, and the processes around them:
     levels               what older versions do not know, and from when on it may be used
     errors               a failed request on its way to whoever answers it
     authorization        the token that a call shows
+    text_files           encodings, line endings and letter case of users' files
     copyable             exceptions that can be pickled
     commands             the command line of `kvraft`: one node, `dev`, `demo`
     usage                what ends a command before it has begun
