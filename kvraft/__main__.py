@@ -5,11 +5,15 @@ from __future__ import annotations
 import os
 import sys
 
-from kvraft import signals
-
 
 def main() -> None:
     """Runs the command line, and ends with its exit code."""
+    if not hasattr(os, "fork"):
+        sys.exit(
+            "kvraft: servers need Linux (or macOS for development); on Windows use WSL. kvctl runs natively."
+        )
+    from kvraft import signals
+
     signals.handle(reloads=sys.argv[1:2] in (["serve"], ["gateway"]))
     # gRPC's core writes lines of its own to stderr, between ours, and waits until they are taken; what they
     # say comes as exceptions too.

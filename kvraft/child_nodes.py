@@ -13,7 +13,6 @@ from types import TracebackType
 from typing import IO
 from weakref import WeakSet
 
-from kvraft import reaper
 from kvraft.addresses import MemberAddresses
 from kvraft.ports import free_ports
 from kvraft.tls.files import TlsFiles
@@ -31,7 +30,8 @@ def _let_go_of_pipes() -> None:
             child.stdin = None
 
 
-os.register_at_fork(after_in_child=_let_go_of_pipes)
+if hasattr(os, "register_at_fork"):  # not on Windows, where pytest still imports this module
+    os.register_at_fork(after_in_child=_let_go_of_pipes)
 
 
 def loopback_members(nodes: int, base_port: int | None = None) -> dict[int, MemberAddresses]:
@@ -132,13 +132,16 @@ class TemporaryDirectory:
     """A directory for nodes that is gone when it is left, and also when this process is killed meanwhile."""
 
     def __init__(self, prefix: str) -> None:
+        from kvraft import reaper  # cannot be imported on Windows
+
+        self._farewell = reaper.FAREWELL
         self.path = Path(tempfile.mkdtemp(prefix=prefix))
         command = [sys.executable, "-I", "-S", reaper.__file__, str(self.path)]
         self._reaper = _start(command, subprocess.DEVNULL)
 
     def close(self) -> None:
         """Deletes it. Its nodes have ended."""
-        self._reaper.communicate(reaper.FAREWELL)
+        self._reaper.communicate(self._farewell)
 
     def __enter__(self) -> Path:
         return self.path

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import os
 import resource
+from contextlib import suppress
 
 RESERVED = 256
 """For the log, the state, snapshots on their way in and out, peers, and what the libraries open."""
 CONNECTIONS_MIN = 32
 """With less left for clients a node does not start."""
+_MACOS_OPEN_MAX = 10_240
+"""macOS reports an unlimited hard limit, but may refuse a soft limit above this."""
 
 
 class TooFewDescriptorsError(Exception):
@@ -22,9 +25,19 @@ class TooFewDescriptorsError(Exception):
 def raise_limit() -> int:
     """Raises the soft limit of open files to the hard one, and returns it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    return hard
+    for wanted in (hard, max(soft, _MACOS_OPEN_MAX)):
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+            return wanted
+    return soft
+
+
+def open_descriptors() -> list[int]:
+    """Returns the file descriptors of this process."""
+    try:
+        return [int(name) for name in os.listdir("/proc/self/fd")]
+    except FileNotFoundError:  # macOS
+        return [int(name) for name in os.listdir("/dev/fd")]
 
 
 def leave_no_core() -> None:
@@ -39,7 +52,7 @@ def client_connections(wanted: int, limit: int) -> int:
     TooFewDescriptorsError."""
     if limit == resource.RLIM_INFINITY:
         return wanted
-    inherited = len(os.listdir("/proc/self/fd"))
+    inherited = len(open_descriptors())
     left = limit - inherited - RESERVED
     if left < CONNECTIONS_MIN:
         raise TooFewDescriptorsError(

@@ -13,6 +13,7 @@ import os
 
 FREED_BYTES = 16 << 20
 """So much is worth giving back."""
+_STATM = "/proc/self/statm"
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
@@ -50,7 +51,7 @@ class Heap:
     def give_back(self) -> bool:
         """Returns whether anything was given back. It may take some milliseconds, in which other threads wait
         that allocate."""
-        if self._info is None or self._trim is None:
+        if self._info is None or self._trim is None or not os.path.exists(_STATM):
             return False
         resident_bytes = _resident_bytes()
         self._settled_bytes = min(self._settled_bytes or resident_bytes, resident_bytes)
@@ -63,5 +64,5 @@ class Heap:
 
 def _resident_bytes() -> int:
     """Returns how much memory this process has."""
-    with open("/proc/self/statm", "rb") as file:
+    with open(_STATM, "rb") as file:
         return int(file.read().split()[1]) * _PAGE_BYTES

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 import threading
 
 _BLOCK = 200
@@ -55,10 +56,13 @@ _blocks: dict[int, _Block] = {}
 
 def _hold_a_block() -> int:
     """Returns the first port of a block that is this process's from now on."""
-    with socket.socket(socket.AF_UNIX) as name:
+    is_linux = (
+        sys.platform == "linux"
+    )  # only Linux has abstract socket names; elsewhere a UDP port is the lock
+    with socket.socket(socket.AF_UNIX) if is_linux else socket.socket(type=socket.SOCK_DGRAM) as name:
         for first in _FIRSTS:
             try:
-                name.bind(f"\0kvraft/ports/{first}")
+                name.bind(f"\0kvraft/ports/{first}" if is_linux else ("127.0.0.1", first))
             except OSError:
                 continue
             name.detach()  # open until the process ends

@@ -14,6 +14,7 @@ opened) is written through the cache like any other.
 from __future__ import annotations
 
 import errno
+import fcntl
 import mmap
 import os
 from pathlib import Path
@@ -23,12 +24,24 @@ PAGE_BYTES = 4096
 """What every disk and file system takes; most would take 512."""
 BUFFER_BYTES = 1 << 20
 """A write that is larger has a buffer of its own."""
+_DIRECT = getattr(os, "O_DIRECT", 0)
+_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
+"""On macOS only this flushes the drive's cache; fsync and O_DSYNC do not."""
+
+
+def reserve(descriptor: int, offset: int, length: int) -> None:
+    """Allocates disk space for a range of a file. Without posix_fallocate (macOS) the file is only extended,
+    so a full disk shows at a later write. Raises OSError."""
+    if hasattr(os, "posix_fallocate"):
+        os.posix_fallocate(descriptor, offset, length)
+    elif os.fstat(descriptor).st_size < offset + length:
+        os.ftruncate(descriptor, offset + length)
 
 
 class DirectFile:
     """Open for writing, by one thread; close it, or use it as a context."""
 
-    __slots__ = ("_buffer", "_descriptor", "_end", "_last_page", "_path")
+    __slots__ = ("_buffer", "_descriptor", "_end", "_last_page", "_path", "_syncs_writes")
 
     def __init__(self, path: Path, *, create: bool = False, synchronous: bool = False) -> None:
         """`synchronous`: a write is durable when it returns (O_DSYNC), with the size that it needs. Raises
@@ -36,12 +49,13 @@ class DirectFile:
         flags = os.O_RDWR | os.O_CLOEXEC
         flags |= (os.O_CREAT if create else 0) | (os.O_DSYNC if synchronous else 0)
         try:
-            self._descriptor = os.open(path, flags | os.O_DIRECT, 0o600)
+            self._descriptor = os.open(path, flags | _DIRECT, 0o600)
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
             self._descriptor = os.open(path, flags, 0o600)
         self._path = path
+        self._syncs_writes = synchronous and _FULL_SYNC is not None
         self._buffer = _pages(PAGE_BYTES)
         self._end = 0
         """Where the last write ended."""
@@ -59,7 +73,7 @@ class DirectFile:
     def allocate(self, size_bytes: int) -> None:
         """Gives the file this size, and room for it on the disk. Raises OSError."""
         os.ftruncate(self._descriptor, size_bytes)
-        os.posix_fallocate(self._descriptor, 0, size_bytes)
+        reserve(self._descriptor, 0, size_bytes)
 
     def write(self, offset: int, *pieces: bytes) -> None:
         """One system call, unless it is cut short. Up to the next multiple of 4096 zeros follow. Raises
@@ -78,12 +92,17 @@ class DirectFile:
         buffer[end:size_bytes] = bytes(size_bytes - end)
         with memoryview(buffer) as pages:
             self._write_pages(pages[:size_bytes], begin)
+        if self._syncs_writes:
+            self.sync()
         self._end = begin + end
         self._last_page = buffer[end - end % PAGE_BYTES : end]
 
     def sync(self) -> None:
         """Makes what was written durable, with the file's size; its name is not. Raises OSError."""
-        os.fdatasync(self._descriptor)
+        if _FULL_SYNC is not None:
+            fcntl.fcntl(self._descriptor, _FULL_SYNC)
+        else:
+            getattr(os, "fdatasync", os.fsync)(self._descriptor)
 
     def close(self) -> None:
         os.close(self._descriptor)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import http
 import http.client
+import os
 import signal
 import subprocess
 import time
@@ -26,10 +27,10 @@ from kvraft.child_nodes import (
 from kvraft.client import KvraftError, Role, SyncClient
 from kvraft.ports import free_ports
 from kvraft.tls.files import TlsFiles
-from kvraft.tls.local import LocalCertificates
 
 if TYPE_CHECKING:
     from kvraft.local.auth import LocalAuth
+    from kvraft.tls.local import LocalCertificates
 
 START_S = 60.0
 """How long a leader may take to be there, on however slow a machine."""
@@ -170,9 +171,13 @@ class LocalCluster:
         return log_path(self._path, node_id).read_text(errors="replace")
 
     def __enter__(self) -> Self:
+        if not hasattr(os, "fork"):
+            raise LocalClusterError("nodes need Linux or macOS; on Windows run the tests in WSL")
         self._directory = TemporaryDirectory("kvraft-")
         try:
             if self._is_secure:
+                from kvraft.tls.local import LocalCertificates  # imports server modules
+
                 self._certificates = LocalCertificates(self._path / "certs", self._members)
             for node_id in self._members:
                 self.start(node_id)
