@@ -18,10 +18,9 @@ from weakref import WeakValueDictionary
 from kvraft import errors
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import LIST_ANSWER_BYTES_MAX, REMEMBERED_MS, VALUE_BYTES_MAX
+from kvraft.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX, REMEMBERED_MS, VALUE_BYTES_MAX
 from kvraft.machine import keys
 from kvraft.machine.results import Answer, Failed, ListResult, returned_bytes
-from kvraft.node.proposals import HEAVY_WORK_MIN
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
 from kvraft.reasons import Reason
@@ -47,13 +46,13 @@ class BatchWriter:
         """Proposes a list and returns its answer, a ListResult. Raises RequestError."""
         if allow_partial:
             return await self._propose(write)
-        order = self._order.get(client_id)
-        if order is None and client_id and write.work >= HEAVY_WORK_MIN and not CALLER.get().name:
-            order = self._order[client_id] = asyncio.Lock()
-        if order is None:
-            return await self._complete(write)
-        async with order:
-            return await self._complete(write)
+        if client_id and write.work >= LIST_WORK_MAX // 2 and not CALLER.get().name:  # `work` is an estimate
+            async with self._order.setdefault(client_id, asyncio.Lock()):
+                return await self._complete(write)
+        if (order := self._order.get(client_id)) is not None:
+            await order.acquire()
+            order.release()
+        return await self._complete(write)
 
     async def _propose(self, write: Write) -> Answer:
         return await self._node.write(write.command, grows_state=write.grows_state, work=write.work)
