@@ -10,7 +10,9 @@ import asyncio
 import os
 import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Protocol
 
 import structlog
@@ -18,9 +20,9 @@ import uvloop
 from h2corn import Config, Server
 from starlette.types import ASGIApp, Message
 
-from kvraft import addresses, exit_codes, signals
+from kvraft import addresses, descriptors, exit_codes, signals
 from kvraft.heap import collect_rarely
-from kvraft.limits import REQUEST_BYTES_MAX
+from kvraft.text_files import read_pem
 from kvraft.tls.files import TlsError, WatchedFiles
 from kvraft.tls.renewal import until_renewed
 from kvraft.usage import refuse
@@ -28,6 +30,9 @@ from kvraft.web import STOP_GRACE_S, WebSettings
 
 STREAMS_PER_CONNECTION = 1_024
 """As nodes have it."""
+PING_INTERVAL_S = 15.0
+"""Between WebSocket pings. Proxies commonly close a connection that is idle for 30 or 60 seconds."""
+_HEADER_BYTES_MAX = 64 << 10
 _GOAWAY_S = 0.5
 """For callers to hear that a server takes nothing new, so that they come again to the next one."""
 _KEEPALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 2}
@@ -62,6 +67,7 @@ def serve(app: ASGIApp, settings: WebSettings, control: Control | None = None) -
     for name, value in _KEEPALIVE.items():
         if hasattr(socket, name):
             listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    descriptors.raise_limit()
     collect_rarely()
     try:
         uvloop.run(_serve(app, settings, listening, shown, control))
@@ -69,12 +75,21 @@ def serve(app: ASGIApp, settings: WebSettings, control: Control | None = None) -
         refuse(str(errors.exceptions[0]))
 
 
-def _config(settings: WebSettings, listening: socket.socket) -> Config:
+def _plain_pem(path: Path | None, copies: ExitStack) -> Path | None:
+    """Returns `path`, or a private temporary copy if it has an encoding that h2corn cannot read."""
+    if path is None or (pem := read_pem(path)) == path.read_bytes():
+        return path
+    copy = Path(copies.enter_context(TemporaryDirectory(prefix="kvraft-"))) / path.name
+    copy.write_bytes(pem)
+    return copy
+
+
+def _config(settings: WebSettings, listening: socket.socket, copies: ExitStack) -> Config:
     return Config(
         bind=(f"fd://{listening.fileno()}",),
-        certfile=settings.tls_cert_file,
-        keyfile=settings.tls_key_file,
-        ca_certs=settings.tls_client_ca_file,
+        certfile=_plain_pem(settings.tls_cert_file, copies),
+        keyfile=_plain_pem(settings.tls_key_file, copies),
+        ca_certs=_plain_pem(settings.tls_client_ca_file, copies),
         cert_reqs="none" if settings.tls_client_ca_file is None else "required",
         grpc=True,
         runtime_threads=1,  # Python's own thread is the busy one
@@ -84,9 +99,15 @@ def _config(settings: WebSettings, listening: socket.socket) -> Config:
         lifespan="off",
         limit_connections=settings.connections_max,
         max_concurrent_streams=STREAMS_PER_CONNECTION,
-        h2_initial_stream_window_size=REQUEST_BYTES_MAX,
-        h2_initial_connection_window_size=4 * REQUEST_BYTES_MAX,
-        websocket_max_message_size=REQUEST_BYTES_MAX,
+        # h2corn buffers this much for each caller before the application can refuse it.
+        h2_initial_stream_window_size=256 << 10,
+        h2_initial_connection_window_size=1 << 20,
+        limit_request_head_size=_HEADER_BYTES_MAX,
+        h2_max_header_list_size=_HEADER_BYTES_MAX,
+        h2_max_header_block_size=_HEADER_BYTES_MAX,
+        websocket_max_message_size=256 << 10,
+        websocket_per_message_deflate=False,
+        websocket_ping_interval=PING_INTERVAL_S,
         timeout_graceful_shutdown=STOP_GRACE_S,
     )
 
@@ -106,13 +127,16 @@ async def _serve(
     server: Server
 
     async def start() -> Server:
-        new = Server(app, _config(settings, listening))
-        serving = asyncio.create_task(new.serve())
+        serving = None
         try:
-            await new.wait_started()
+            with ExitStack() as copies:
+                new = Server(app, _config(settings, listening, copies))
+                serving = asyncio.create_task(new.serve())
+                await new.wait_started()
         except BaseException as error:
-            serving.cancel()
-            await asyncio.gather(serving, return_exceptions=True)
+            if serving is not None:
+                serving.cancel()
+                await asyncio.gather(serving, return_exceptions=True)
             if isinstance(error, OSError | ValueError) and settings.tls_cert_file is not None:
                 raise TlsError(f"{settings.tls_cert_file} cannot be shown: {error}") from None
             raise
