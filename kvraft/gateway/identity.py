@@ -1,0 +1,45 @@
+"""Identifies browser requests: the subject of a token, and the origin of the page."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from contextlib import suppress
+
+import jwt
+from starlette.datastructures import Headers
+
+from kvraft.v1 import auth_pb2
+
+WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
+
+_FORWARDED_HOST = re.compile(r'\bhost="?([^";,]+)', re.IGNORECASE)
+
+
+def subject_of(token: str, verified: auth_pb2.WhoAmIResponse) -> tuple[str, str]:
+    """Returns the principal and device of a token that a node has verified. A refresh preserves both."""
+    device_id = ""
+    with suppress(jwt.PyJWTError):  # a service token
+        device_id = str(jwt.decode(token, options={"verify_signature": False}).get("dev", ""))
+    return verified.principal, device_id
+
+
+def is_trusted_origin(headers: Headers, origins: Collection[str]) -> bool:
+    """Returns whether a request comes from the gateway's own origin, one of `origins`, or no page at all.
+
+    Forwarding headers are trusted from any peer: a page cannot set them on a WebSocket or EventSource, and
+    CORS does not allow them."""
+    origin, site = headers.get("origin"), headers.get("sec-fetch-site")
+    if origin in origins:
+        return True
+    if site is not None:
+        return site in ("same-origin", "none")
+    if origin is None:
+        return True
+    hosts = [headers.get("host", ""), *headers.get("x-forwarded-host", "").split(",")]
+    hosts += _FORWARDED_HOST.findall(headers.get("forwarded", ""))
+    return any(
+        origin == f"{scheme}://{host.strip().lower().removesuffix(default_port)}"
+        for host in hosts
+        for scheme, default_port in (("http", ":80"), ("https", ":443"))
+    )
