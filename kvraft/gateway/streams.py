@@ -11,34 +11,42 @@ import base64
 import json
 import random
 from collections.abc import AsyncGenerator, Iterable
-from contextlib import aclosing, suppress
-from datetime import timedelta
+from contextlib import aclosing
 from itertools import groupby
 from operator import attrgetter
 
+import grpc.aio
 from google.protobuf.descriptor import MethodDescriptor
 from starlette.types import Receive, Scope, Send
 
-from kvraft.client.errors import DeadlineExceeded, KvraftError, Unavailable
+from kvraft.client.errors import KvraftError, ResourceExhausted
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.watch import Event
+from kvraft.client.wire.attempts import is_retried
+from kvraft.client.wire.method import Method, serialize
+from kvraft.client.wire.pacing import pause_s
+from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway.backend import Caller, method_of
 from kvraft.gateway.changes import Changes
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.problems import problem_of
 from kvraft.gateway.reading import invalid
+from kvraft.gateway.routing import Way
 from kvraft.gateway.transcoding import json_of
+from kvraft.reasons import Reason
 from kvraft.v1 import kv_pb2, message_pb2
 
 EVENTS = "text/event-stream"
-FIRST_S = 0.25
-"""What fails so soon is an answer of its own, after which a browser does not come again."""
+FIRST_S = 5.0
+"""How long the response waits for the cluster to accept or refuse the request."""
 QUIET_S = 15.0
 """After so long without an event a comment is sent: proxies end what is silent."""
-WAIT_S = 55.0
-"""How long a node is asked to wait for a message."""
+WAIT_S = (30.0, 55.0)
+"""Range of a long poll's duration. It is random so that streams that opened together do not poll together."""
+_COMMENT = b":\n\n"
 _RETRY_MS = (1_000, 3_000)
 """When browsers come again after an interruption: each at another time, as there may be thousands."""
+_RNG = random.Random()
 _HEADERS = [
     (b"content-type", EVENTS.encode()),
     (b"cache-control", b"no-store"),
@@ -63,7 +71,9 @@ class Events:
         """Waits a moment for the first. Raises KvraftError if there will be none."""
         try:
             await asyncio.wait((self._coming,), timeout=FIRST_S)
-            if self._coming.done() and (error := self._coming.exception()) is not None:
+            error = self._coming.exception() if self._coming.done() else None
+            # EventSource reconnects only after status 200, so a transient error is sent as an event.
+            if error is not None and not (isinstance(error, KvraftError) and is_retried(error)):
                 raise error
         except BaseException:  # also a caller who has gone already: then this is cancelled
             await self._end()
@@ -98,7 +108,7 @@ class Events:
     def _next(self) -> bytes:
         """Returns what there is to be said. Raises StopAsyncIteration."""
         if not self._coming.done():
-            return b":\n\n"
+            return _COMMENT
         try:
             return self._coming.result()
         except KvraftError as error:
@@ -123,15 +133,47 @@ async def messages(
     """Yields the messages of a device, in the order of its queue, and those to come. They stay in the queue
     until they are acknowledged, by a call of its own. Raises KvraftError."""
     request.after_seq = max(request.after_seq, last or 0)
-    request.wait.FromTimedelta(timedelta(seconds=WAIT_S))
+    request.ClearField("wait")  # the first pull returns at once and decides the HTTP status
+    failures = 0
     with caller.waiting() as way:
-        patient = way.failover.with_timeout(way.failover.timeout_s + WAIT_S)
         while True:
-            with suppress(Unavailable, DeadlineExceeded):  # the cluster has no leader just now
-                answer: message_pb2.PullMessagesResponse = await patient.call(method_of(method), request)
-                for delivery in answer.deliveries:
-                    request.after_seq = delivery.seq
-                    yield _event(json_of(delivery), number=delivery.seq)
+            try:
+                events = await _pull(way, method_of(method), request)
+            except KvraftError as error:
+                is_throttled = isinstance(error, ResourceExhausted) and request.HasField("wait")
+                if not (is_retried(error) or is_throttled):
+                    raise
+                failures += 1
+            else:
+                failures = 0
+                request.wait.FromMilliseconds(int(_RNG.uniform(*WAIT_S) * 1_000))
+                yield events or _COMMENT
+                del events
+            if failures:
+                await asyncio.sleep(pause_s(failures, _RNG))
+
+
+async def _pull(
+    way: Way, method: Method[message_pb2.PullMessagesResponse], request: message_pb2.PullMessagesRequest
+) -> bytes:
+    """Makes one attempt, advances the request's cursor and returns the events. Every idle stream waits here,
+    so it uses the pool directly: an `Endpoint` for each would cost several KiB. Raises KvraftError."""
+    address = await way.node.healthy.find()
+    try:
+        response = await way.pool.channel(address).unary_unary(method.path, serialize, method.parse)(
+            request, timeout=request.wait.seconds + 1 + way.pool.timeout_s, metadata=way.headers
+        )
+    except grpc.aio.AioRpcError as status:
+        error = error_of_attempt(status, method, address)
+        if is_retried(error) or error.reason == Reason.OVERLOADED.name:
+            way.node.healthy.forget(address)
+        try:
+            raise error from None
+        finally:
+            del error  # breaks the reference cycle through the traceback
+    if response.deliveries:
+        request.after_seq = response.deliveries[-1].seq
+    return b"".join(_event(json_of(delivery), number=delivery.seq) for delivery in response.deliveries)
 
 
 async def changes(caller: Caller, keys: kv_pb2.KeyRange, last: int | None) -> AsyncGenerator[bytes, None]:
