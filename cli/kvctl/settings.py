@@ -14,6 +14,7 @@ import click
 
 from kvctl.aliases import option_hint
 from kvctl.parameters import TEXT, TIMEOUT
+from kvraft import text_files
 from kvraft.tls.files import TlsFiles
 
 
@@ -29,6 +30,7 @@ class Settings:
     cert_file: Path | None = None
     key_file: Path | None = None
     token_file: Path | None = None
+    token_from_environment: bool = False
     is_connected: bool = False
     """Whether something may have been asked of the cluster."""
     typed: Sequence[str] = ()
@@ -54,6 +56,9 @@ def _remember(context: click.Context, parameter: click.Parameter, value: Any) ->
     if value is not None:
         assert parameter.name is not None
         setattr(settings, parameter.name, value)
+        if parameter.name == "token_file":
+            source = context.get_parameter_source(parameter.name)
+            settings.token_from_environment = source is click.core.ParameterSource.ENVIRONMENT
 
 
 def global_options(*, of_command: bool) -> list[click.Parameter]:
@@ -74,7 +79,7 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
                 f"--{name}-file",
                 f"{name}_file",
                 metavar="FILE",
-                type=click.Path(path_type=Path, exists=True, dir_okay=False),
+                type=click.Path(path_type=Path, exists=name != "token", dir_okay=False),
                 variable=f"KVRAFT_{name.upper()}_FILE",
                 help=text,
             )
@@ -91,7 +96,7 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
             "-o",
             "--output",
             "output",
-            type=click.Choice(["table", "json"]),
+            type=click.Choice(["table", "json"], case_sensitive=False),
             help="Text for people, or JSON for scripts.  [default: table]",
         ),
         # As etcdctl calls them.
@@ -150,11 +155,20 @@ class Command(click.Command):
         for parameter in self.params:
             if parameter.type is click.STRING:
                 parameter.type = TEXT
+            elif isinstance(parameter.type, click.Choice):
+                parameter.type.case_sensitive = False
         self.epilog = "The global options of 'kvctl --help' may come before or after the command."
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         with hinting(ctx):
             return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        settings = ctx.ensure_object(Settings)
+        endpoints = text_files.split_list(settings.endpoints)
+        if settings.token_from_environment and all(each.startswith("unix:") for each in endpoints):
+            settings.token_file = None  # the admin socket must work when that token is no longer valid
+        return super().invoke(ctx)
 
 
 @contextmanager

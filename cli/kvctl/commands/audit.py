@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import hashlib
 import json
 from pathlib import Path
@@ -30,6 +29,8 @@ _COLUMNS: Columns[AuditEntry] = {
     "ABOUT": lambda each: each.subject or each.user_id_sha256.hex()[:16],
     "NOTE": lambda each: each.note,
 }
+_USER = click.option("--user", "user_id", metavar="USER", help="Only entries about this user.")
+_LIMIT = click.option("--limit", type=POSITIVE, default=100, show_default=True, metavar="N", help="Entries.")
 
 
 @click.group(cls=CommandGroup)
@@ -47,8 +48,8 @@ def audit() -> None:
 
 
 @audit.command("list", cls=Command)
-@click.option("--user", "user_id", metavar="USER", help="Only entries about this user.")
-@click.option("--limit", type=POSITIVE, default=100, show_default=True, metavar="N", help="Entries.")
+@_USER
+@_LIMIT
 @pass_settings
 def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
     """List entries, newest first.
@@ -58,6 +59,28 @@ def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
     \b
     kvctl audit list --user alice
     """
+    show_each(settings, _newest(settings, user_id, limit), _COLUMNS)
+
+
+@click.command("audit", cls=Command, hidden=True)
+@_USER
+@_LIMIT
+@pass_settings
+def user_audit(settings: Settings, *, user_id: str | None, limit: int) -> None:
+    """Like 'kvctl audit list', with the name and the columns of 0.1.0.
+
+    \b
+    kvctl user audit --user alice
+    """
+    columns: Columns[AuditEntry] = {
+        **{name: _COLUMNS[name] for name in ("REVISION", "TIME", "ACTION")},
+        "USER SHA-256": lambda each: each.user_id_sha256.hex()[:16],
+        "NOTE": _COLUMNS["NOTE"],
+    }
+    show_each(settings, _newest(settings, user_id, limit), columns)
+
+
+def _newest(settings: Settings, user_id: str | None, limit: int) -> list[AuditEntry]:
     wanted = None if user_id is None else hashlib.sha256(user_id.encode()).digest()
     entries: list[AuditEntry] = []
     with connect(settings) as client:
@@ -66,12 +89,7 @@ def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
                 entries.append(entry)
             if len(entries) == limit:
                 break
-    show_each(settings, entries, _COLUMNS)
-
-
-user_audit = copy.copy(list_)
-"""`kvctl user audit`, the name of `kvctl audit list` in 0.1.0."""
-user_audit.name, user_audit.hidden = "audit", True
+    return entries
 
 
 @audit.command(cls=Command)
@@ -135,7 +153,7 @@ def _missing(entries: Sequence[AuditEntry], file: Path) -> int | None:
     for number, line in text_files.read_lines(file):
         try:
             exported = json.loads(line)
-            revision, sha256 = int(exported["revision"]), exported["sha256"]
+            revision, sha256 = int(exported["revision"]), str(exported["sha256"]).lower()
         except (ValueError, TypeError, KeyError, RecursionError):
             raise click.UsageError(f"line {number} of {file} is none of 'kvctl audit export'") from None
         if revision >= oldest and hashes.get(revision) != sha256:

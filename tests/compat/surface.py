@@ -1,0 +1,132 @@
+"""Everything outside function signatures and protos that a script or deployment depends on, one fact a line.
+
+A version is compatible with a release if it has all of the release's facts and no new requirement.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Iterator
+from dataclasses import fields
+from pathlib import Path
+
+import click
+
+import kvctl
+import kvraft
+from kvctl.exit_codes import ExitCode
+from kvctl.root import kvctl as kvctl_command
+from kvraft import exit_codes
+from kvraft.commands import main as kvraft_command
+from kvraft.config import environment_variable
+from kvraft.config_values import FORMER_KEYS, KEYS
+from kvraft.gateway.metrics import METRICS as GATEWAY_METRICS
+from kvraft.gateway.policy import Policy
+from kvraft.gateway.routes import routes
+from kvraft.ops.metrics import METRICS as NODE_METRICS
+from kvraft.reasons import Reason
+from tests.compat.python_api import exports
+
+FROZEN = Path(__file__).parent / "frozen"
+_REQUIRES = " requires "
+
+
+def facts() -> set[str]:
+    """Returns the surface of the imported version."""
+    return {
+        *_command("kvraft", kvraft_command),
+        *_command("kvctl", kvctl_command),
+        *_settings(),
+        *_errors(),
+        *_http(),
+        *_literals(),
+        *_types(),
+    }
+
+
+def breaks(released: set[str], current: set[str]) -> list[str]:
+    """Returns what a user of the release would miss, or would now have to supply."""
+    removed = [f"removed: {fact}" for fact in released - current if _REQUIRES not in fact]
+    required = [f"new: {fact}" for fact in current - released if fact.partition(_REQUIRES)[0] in released]
+    return sorted(removed + required)
+
+
+def _command(path: str, command: click.Command) -> Iterator[str]:
+    yield f"command {path}"
+    arguments = [each for each in command.params if isinstance(each, click.Argument)]
+    shared = {name for each in kvctl_command.params for name in each.opts}
+    for parameter in command.params:
+        if isinstance(parameter, click.Option):
+            names = [*parameter.opts, *parameter.secondary_opts]
+            value = "" if parameter.is_flag else " VALUE"
+        else:
+            names, value = [f"argument-{arguments.index(parameter) + 1}"], ""
+        if path.startswith("kvctl ") and not parameter.expose_value and names[0] in shared:
+            yield f"command {path} GLOBAL-OPTIONS"
+            continue
+        if parameter.required:
+            yield f"command {path}{_REQUIRES}{max(names, key=len)}"
+        if parameter.envvar:
+            yield f"variable {parameter.envvar}"
+        for name in names:
+            yield f"command {path} {name}{value}"
+            yield from (f"command {path} {name}={each}" for each in getattr(parameter.type, "choices", ()))
+            if parameter.multiple or parameter.nargs == -1:
+                yield f"command {path} {name} REPEATED"
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from _command(f"{path} {name}", command.get_command(context, name))
+
+
+def _settings() -> Iterator[str]:
+    for key in (*KEYS, *FORMER_KEYS):
+        yield f"config {key}"
+        yield f"variable {environment_variable(key)}"
+    yield from (f"policy {each.name}" for each in fields(Policy))
+
+
+def _errors() -> Iterator[str]:
+    yield f"exit-code kvraft SAFETY_VIOLATION {exit_codes.UNKNOWN_COMMAND}"  # its name in 0.1.0
+    yield from (f"exit-code kvctl {each.name} {each.value}" for each in ExitCode)
+    for name, value in vars(exit_codes).items():
+        if isinstance(value, int):
+            yield f"exit-code kvraft {name} {value}"
+    for reason in Reason:
+        yield f"reason {reason.name}"
+        for detail in ("code", "applied", "number"):
+            if value := getattr(reason, detail, None):
+                yield f"reason {reason.name} {detail}={value}"
+
+
+def _http() -> Iterator[str]:
+    for each in routes():
+        yield f"route {each.verb} {each.template} {each.method.name} body={each.body}:{each.response_body}"
+    for metric in (*NODE_METRICS, *GATEWAY_METRICS):
+        yield f"metric {metric.name} {metric.kind.value}"
+        yield from (f"metric {metric.name} label={label}" for label in metric.labels)
+
+
+def _literals() -> Iterator[str]:
+    """Variables and paths that are in no table, found as string literals in the source."""
+    for package in (kvraft, kvctl):
+        root = Path(package.__file__).parent
+        for file in root.rglob("*.py"):
+            text = file.read_text()
+            yield from (f"variable {each}" for each in re.findall(r'"(KVRAFT_[A-Z_]+)["{]', text))
+            for server in {"gateway", "ops"} & set(file.relative_to(root).parts):
+                paths = re.findall(r'"(/(?:[a-z]+z|metrics|debug/[a-z]+|openapi\.json|v1/socket))"', text)
+                yield from (f"route {server} {each}" for each in paths)
+
+
+def _types() -> Iterator[str]:
+    """Enum values and exception hierarchies, which griffe does not compare."""
+    exported = exports("client")
+    for name, value in exported.items():
+        if isinstance(value, enum.EnumType):
+            yield from (f"enum {name}.{each.name} {each.value!r}" for each in value)
+        elif isinstance(value, type) and issubclass(value, Exception):
+            for base in value.__mro__[1:-2]:
+                if base.__name__ in exported or base.__module__ == "builtins":
+                    yield f"exception {name} is {base.__name__}"
