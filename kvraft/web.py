@@ -47,10 +47,12 @@ _FLAGS = (
         help="Seconds for a call.",
     ),
     click.option(
-        "--connections-max", type=click.IntRange(1), default=10_000, show_default=True, help="At a time."
+        "--connections-max", type=click.IntRange(1), default=12_000, show_default=True, help="At a time."
     ),
-    click.option("--log-level", type=click.Choice(get_args(LogLevel)), default="info"),
-    click.option("--log-format", type=click.Choice(get_args(LogFormat)), default="text"),
+    click.option("--log-level", type=click.Choice(get_args(LogLevel), case_sensitive=False), default="info"),
+    click.option(
+        "--log-format", type=click.Choice(get_args(LogFormat), case_sensitive=False), default="text"
+    ),
     click.option(
         "--insecure",
         is_flag=True,

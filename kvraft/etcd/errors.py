@@ -8,6 +8,7 @@ import grpc
 
 from kvraft.client.errors import DeadlineExceeded, InvalidArgument, KvraftError, OutcomeUnknown
 from kvraft.copyable import Copyable
+from kvraft.gateway.problems import problem_of
 from kvraft.reasons import Reason
 
 _Code = grpc.StatusCode
@@ -93,4 +94,4 @@ def etcd_error_of(error: KvraftError) -> EtcdError:
     if isinstance(error, InvalidArgument) and any(each.field.endswith("value") for each in error.violations):
         return EtcdError.of(Refusal.TOO_LARGE)
     name = error.reason if reason is None else reason.code
-    return EtcdError(_Code.__members__.get(name, _Code.UNKNOWN), str(error))
+    return EtcdError(_Code.__members__.get(name, _Code.UNKNOWN), str(problem_of(error)))

@@ -6,6 +6,10 @@ which go through; the gateway has no rights by itself.
     http.yaml     which call is at which address: the only list
     routes        reads it, and finds the route of a request
     rest          answers by them
+    conditions    ETags and conditional requests
+    calls         rules shared by REST, Connect and gRPC: credentials, policy, idempotency keys, timeouts
+    budget        the memory budget for request bodies
+    parsing       bounds on the cost of parsing and decompression
     transcoding   from HTTP to the messages of the contract, and back
     reading       JSON that callers write
     backend       asks the cluster, for each caller apart
@@ -19,9 +23,10 @@ which go through; the gateway has no rights by itself.
     relay         and their streams, passed to a node as they are
     connect       the same calls, as clients that are generated for browsers make them
     grpc_frames   how gRPC looks in HTTP
-    problems      what went wrong, in the words of HTTP
+    problems      error mapping for every route
     openapi       describes it all for tools
     policy        what callers may ask this gateway for
+    pipeline_policy  the same inside Pipeline streams
     metrics       what is counted
     settings      what the flags say
     app           the ASGI application; read this first

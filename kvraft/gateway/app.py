@@ -13,12 +13,13 @@ from starlette.websockets import WebSocket
 
 from kvraft.addresses import listen
 from kvraft.client.wire import tracing
-from kvraft.errors import shutting_down
 from kvraft.gateway import metrics, relay, sockets, unary
 from kvraft.gateway.backend import Backend
-from kvraft.gateway.grpc_frames import is_grpc, refuse
+from kvraft.gateway.calls import Headers, Shared
+from kvraft.gateway.grpc_frames import is_grpc
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.policy import Policy, read_policy
+from kvraft.gateway.problems import stopping
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.operations import names_of_rpcs
@@ -35,7 +36,8 @@ class Gateway:
         self._settings = settings
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
-        rest = Rest(backend, self._streams, settings.origins)
+        self._shared = Shared(backend, self._streams)
+        rest = Rest(self._shared, settings.origins)
         self._rest = let_in(settings.origins, rest) if settings.origins else rest
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -73,16 +75,16 @@ class Gateway:
         else:
             _log.info("reloaded")
 
-    async def _respond(self, scope: Scope, headers: unary.Headers, receive: Receive, send: Send) -> None:
+    async def _respond(self, scope: Scope, headers: Headers, receive: Receive, send: Send) -> None:
         """Answers a request, and counts it."""
-        is_call = is_grpc(headers)
+        is_call = is_grpc(scope, headers)
         rpc = unary.unary_methods().get(scope["path"])
         if rpc is None or not is_call or self._streams.is_stopping:
             await self._pass(scope, receive, metrics.Told(send), is_call=is_call)
             return
         began_s, code = time.perf_counter(), metrics.GONE
         try:
-            code = await unary.serve(self._backend, rpc, headers, receive, send)
+            code = await unary.serve(self._shared, rpc, headers, receive, send)
         finally:
             self._meters.note(rpc.method.name, code, time.perf_counter() - began_s)
 
@@ -92,10 +94,10 @@ class Gateway:
             if not is_call:
                 await self._rest(scope, receive, told)
             elif self._streams.is_stopping:
-                await refuse(told, shutting_down())
+                await relay.refuse_unread(told, stopping())
             else:
                 scope[metrics.METHOD] = names_of_rpcs().get(scope["path"], "")
-                await relay.serve(self._backend, self._streams, scope, receive, told)
+                await relay.serve(self._shared, scope, receive, told)
         finally:
             self._meters.note(scope.get(metrics.METHOD, ""), told.code, told.after_s)
 

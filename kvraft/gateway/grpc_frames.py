@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import base64
 import struct
-import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from urllib.parse import quote
 
 import grpc
-from starlette.types import Send
+from starlette.types import Scope, Send
 
 from kvraft.errors import RequestError
-from kvraft.reasons import Reason
+from kvraft.gateway.budget import Upload, too_large
+from kvraft.gateway.parsing import decompress, invalid
 from kvraft.wire.status import to_status
 
 MEDIA_TYPE = b"application/grpc"
@@ -23,9 +23,7 @@ _TIMEOUT_LENGTH_MAX = 9
 _TIMEOUT_S_MAX = 365 * 24 * 3_600.0
 """A caller may name ten thousand years, which gRPC would take for a time that has passed."""
 _UNITS_S = {b"H": 3_600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
-_ENCODINGS = (b"gzip", b"deflate")
-_ANY_ZLIB = zlib.MAX_WBITS | 32
-"""Of either of them: zlib looks at the first bytes."""
+_MEDIA_TYPES = (MEDIA_TYPE, MEDIA_TYPE + b"+proto")
 HEADERS = [(b"content-type", MEDIA_TYPE), (b"grpc-accept-encoding", b"identity,deflate,gzip")]
 START = {"type": "http.response.start", "status": 200, "headers": HEADERS, "trailers": True}
 """Of an answer that ends with a status."""
@@ -33,9 +31,18 @@ START = {"type": "http.response.start", "status": 200, "headers": HEADERS, "trai
 Headers = list[tuple[bytes, bytes]]
 
 
-def is_grpc(headers: Mapping[bytes, bytes]) -> bool:
-    """Returns whether a request speaks gRPC."""
-    return headers.get(b"content-type", b"").startswith(MEDIA_TYPE)
+def media_type_of(headers: Mapping[bytes, bytes]) -> bytes:
+    """Returns the Content-Type in lower case, without parameters."""
+    return headers.get(b"content-type", b"").partition(b";")[0].strip().lower()
+
+
+def is_grpc(scope: Scope, headers: Mapping[bytes, bytes]) -> bool:
+    """Returns whether a request is native gRPC, on a connection that can carry its status in trailers."""
+    return (
+        media_type_of(headers) in _MEDIA_TYPES
+        and scope["method"] == "POST"
+        and "http.response.trailers" in scope.get("extensions", ())
+    )
 
 
 def timeout_s(headers: Mapping[bytes, bytes]) -> float | None:
@@ -52,67 +59,40 @@ def framed(message: bytes) -> bytes:
     return _PREFIX.pack(False, len(message)) + message
 
 
-class Frames:
-    """The messages in what comes piece by piece."""
-
-    def __init__(self, headers: Mapping[bytes, bytes], size_bytes_max: int) -> None:
-        """`size_bytes_max`: of a message, as it was before it was compressed."""
-        self._size_bytes_max = size_bytes_max
-        self._encoding = headers.get(b"grpc-encoding", b"identity")
-        self._pieces = bytearray()
-
-    @property
-    def is_amid(self) -> bool:
-        """Whether a message has begun that is not whole."""
-        return bool(self._pieces)
-
-    def feed(self, piece: bytes) -> Iterator[bytes]:
-        """Yields the messages that are whole now. Raises RequestError."""
-        pieces = self._pieces
-        pieces += piece
-        while len(pieces) >= PREFIX_BYTES:
-            is_compressed, size_bytes = _PREFIX.unpack_from(pieces)
-            if size_bytes > self._size_bytes_max:
-                raise too_large(self._size_bytes_max)
-            end = PREFIX_BYTES + size_bytes
-            if len(pieces) < end:
-                return
-            message = bytes(memoryview(pieces)[PREFIX_BYTES:end])
-            del pieces[:end]
-            yield self._inflated(message) if is_compressed else message
-
-    def _inflated(self, data: bytes) -> bytes:
-        if self._encoding not in _ENCODINGS:
-            what = (
-                f"grpc-encoding is {self._encoding.decode('latin-1')}; gzip, deflate and identity are served"
-            )
-            raise RequestError.of(Reason.UNIMPLEMENTED, what)
-        inflating = zlib.decompressobj(_ANY_ZLIB)
-        try:
-            message = inflating.decompress(data, self._size_bytes_max)
-        except zlib.error:
-            message = b""
-        if inflating.unconsumed_tail:
-            raise too_large(self._size_bytes_max)
-        if not inflating.eof:
-            raise RequestError(Reason.INVALID_ARGUMENT, "a message is not compressed as it says")
-        return message
+async def next_message(upload: Upload, headers: Mapping[bytes, bytes], size_bytes_max: int) -> bytes | None:
+    """Returns the next message of a stream, or None at its end. It stays charged until the next call."""
+    buffer = upload.buffer
+    upload.charge(len(buffer))
+    if not await upload.fill(PREFIX_BYTES):
+        if buffer:
+            raise invalid("the stream ends in the middle of a message")
+        return None
+    is_compressed, size_bytes = _PREFIX.unpack_from(buffer)
+    if size_bytes > size_bytes_max:
+        raise too_large(size_bytes_max)
+    end = PREFIX_BYTES + size_bytes
+    if not await upload.fill(end):
+        raise invalid("the stream ends in the middle of a message")
+    message = bytes(memoryview(buffer)[PREFIX_BYTES:end])
+    del buffer[:end]
+    if is_compressed:
+        message = await decompress(message, headers.get(b"grpc-encoding", b"identity"), size_bytes_max)
+    upload.charge(len(buffer) + 2 * len(message))  # gRPC copies it while forwarding
+    return message
 
 
-def only_message(body: bytes, headers: Mapping[bytes, bytes], size_bytes_max: int) -> bytes:
-    """Returns the message of a body that has to have one. Raises RequestError."""
-    if len(body) >= PREFIX_BYTES and _PREFIX.unpack_from(body) == (False, len(body) - PREFIX_BYTES):
-        return body[PREFIX_BYTES:]
-    frames = Frames(headers, size_bytes_max)
-    messages = list(frames.feed(body))
-    if len(messages) != 1 or frames.is_amid:
-        raise RequestError(Reason.INVALID_ARGUMENT, "the call has not one whole message; nothing was applied")
-    return messages[0]
-
-
-def too_large(size_bytes_max: int) -> RequestError:
-    """Returns the refusal of a message."""
-    return RequestError.of(Reason.MESSAGE_TOO_LARGE, f"at most {size_bytes_max:,} bytes are taken")
+async def only_message(upload: Upload, headers: Mapping[bytes, bytes], size_bytes_max: int) -> bytes:
+    """Returns the message of a unary call."""
+    body = await upload.read_all(size_bytes_max, PREFIX_BYTES)
+    is_compressed, size_bytes = _PREFIX.unpack_from(body) if len(body) >= PREFIX_BYTES else (False, 0)
+    if size_bytes > size_bytes_max:
+        raise too_large(size_bytes_max)
+    if len(body) != PREFIX_BYTES + size_bytes:
+        raise invalid("a unary call needs exactly one complete message; nothing was applied")
+    body = body[PREFIX_BYTES:]
+    if is_compressed:
+        return await decompress(body, headers.get(b"grpc-encoding", b"identity"), size_bytes_max)
+    return body
 
 
 async def refuse(send: Send, error: RequestError) -> None:

@@ -14,6 +14,7 @@ import tomllib
 from dataclasses import dataclass, fields
 from pathlib import Path
 
+from kvraft import text_files
 from kvraft.client.errors import PermissionDenied, ResourceExhausted
 from kvraft.errors import RequestError
 from kvraft.operations import names_of_rpcs
@@ -42,24 +43,33 @@ class Policy:
 class Allowance:
     """What one caller may still do."""
 
-    __slots__ = ("_pace", "_policy")
+    __slots__ = ("_pace", "_policy", "is_restricted")
 
     def __init__(self, policy: Policy) -> None:
         self._policy = policy
         self._pace = None if policy.requests_per_second is None else Pace(policy.requests_per_second)
+        self.is_restricted = policy.methods is not None or self._pace is not None
+        """Whether methods or the request rate are limited."""
 
     def take(self, method: str) -> None:
         """Lets a request in. Raises PermissionDenied, ResourceExhausted."""
-        if not method:  # such as health: nothing of the contract
-            return
+        if method and self.is_restricted:  # health and reflection have no name here
+            self.check_method(method)
+            self.count(1)
+
+    def check_method(self, method: str) -> None:
+        """Raises PermissionDenied unless the policy allows a method."""
         allowed = self._policy.methods
         # It would hide any calls behind one name, and gains nothing here, where calls are gathered anyway.
-        hides = method == "BatchCall" and (allowed is not None or self._pace is not None)
+        hides = method == "BatchCall" and self.is_restricted
         if hides or (allowed is not None and method not in allowed):
             raise PermissionDenied(f"this gateway does not serve {method}", reason=Reason.FORBIDDEN.name)
+
+    def count(self, requests: int) -> None:
+        """Charges requests to the rate limit. Raises ResourceExhausted."""
         if self._pace is not None:
             try:
-                self._pace.take(1)
+                self._pace.take(requests)
             except RequestError as error:
                 raise _too_much(error.reason, "more requests a second than this gateway takes") from None
 
@@ -78,7 +88,7 @@ def _too_much(reason: Reason, what: str) -> ResourceExhausted:
 def read_policy(path: Path) -> Policy:
     """Returns what a file says. Raises ValueError, which names what is wrong."""
     try:
-        found = tomllib.loads(path.read_text())
+        found = tomllib.loads(text_files.read_text(path))
     except (OSError, ValueError) as error:
         raise ValueError(f"{path}: {error}") from None
     if unknown := found.keys() - {field.name for field in fields(Policy)}:

@@ -17,12 +17,14 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from kvraft.client.errors import InvalidArgument
+from kvraft.gateway.parsing import check_json, invalid, is_cheap_json, off_loop
 from kvraft.limits import NUMBER_MAX
 from kvraft.v1 import kv_pb2
 
 DEPTH_MAX = 32
-_BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
+_WELL_KNOWN_LENGTH_MAX = 256
+"""Of a time, duration or field mask: protobuf parses these strings character by character."""
+_BASE64 = re.compile(r"[A-Za-z0-9+/_-]*+={0,2}")
 """In both of its alphabets."""
 _EVERY_KEY = (
     'DeleteRange names no range; if it is to delete every key, name an empty one: {"range": {}}, or '
@@ -34,13 +36,21 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 def read(text: str | bytes, message: MessageT) -> MessageT:
     """Puts what a text says into a message, and returns it. Raises InvalidArgument."""
+    data = text.encode() if isinstance(text, str) else text
+    check_json(data)
     try:
-        found = json.loads(text if isinstance(text, str) else text.decode(), object_pairs_hook=_object)
+        found = json.loads(data.decode("utf-8-sig"), object_pairs_hook=_object)
         # This fails at half a character ("\ud800"), and at infinite numbers (1e999).
         json.dumps(found, ensure_ascii=False, allow_nan=False).encode()
     except (ValueError, RecursionError) as error:
         raise invalid(f"the request is not JSON: {error}") from None
     return fill(message, found)
+
+
+async def read_off_loop(text: str | bytes, message: MessageT) -> MessageT:
+    """Like `read`, but an expensive text does not block the event loop."""
+    data = text.encode() if isinstance(text, str) else text
+    return read(data, message) if is_cheap_json(data) else await off_loop(read, data, message)
 
 
 def fill(message: MessageT, found: object) -> MessageT:
@@ -58,11 +68,6 @@ def read_revision(header: str, text: str) -> int:
     if text.isdecimal() and len(text) <= len(str(NUMBER_MAX)) and int(text) <= NUMBER_MAX:
         return int(text)
     raise invalid(f"{header} is {text[:50]!r}, and nothing had that number")
-
-
-def invalid(what: str) -> InvalidArgument:
-    """Returns the refusal of a request."""
-    return InvalidArgument(what, reason="INVALID_ARGUMENT", violations=())
 
 
 @cache
@@ -111,5 +116,7 @@ def _check_value(field: FieldDescriptor, value: object, depth: int) -> None:
         return
     if field.message_type is not None and has_fields(field.message_type):
         _check(field.message_type, value, field.name, depth + 1)
+    elif field.message_type is not None and isinstance(value, str) and len(value) > _WELL_KNOWN_LENGTH_MAX:
+        raise invalid(f"{field.name} is longer than {_WELL_KNOWN_LENGTH_MAX} characters")
     elif field.type == FieldDescriptor.TYPE_BYTES and isinstance(value, str) and not _BASE64.fullmatch(value):
         raise invalid(f"{field.name} is not base64")

@@ -1,4 +1,4 @@
-"""gRPC streams, passed to a node and back as they are: without semantics of their own.
+"""gRPC streams, passed to a node and back unchanged, except for batches that the policy refuses.
 
 What `unary` does not answer comes here: the streams of the contract, reflection, health, and what no node
 knows either. A stream is opened at a node that is there, and shares its fate from then on: when that node
@@ -9,65 +9,70 @@ serves receivers, so theirs go there.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 
 import grpc
 import grpc.aio
+from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Scope, Send
 
-from kvraft.authorization import token_in
-from kvraft.client.errors import KvraftError, Unavailable
+from kvraft.client.errors import Unavailable
 from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.pacing import Pacing
-from kvraft.errors import RequestError, shutting_down
-from kvraft.gateway.backend import Backend, KnownLeader
+from kvraft.errors import RequestError
+from kvraft.gateway import pipeline_policy
+from kvraft.gateway.backend import Caller, KnownLeader
+from kvraft.gateway.budget import Upload
+from kvraft.gateway.calls import Shared, timeout_of, token_of
 from kvraft.gateway.grpc_frames import (
     START,
-    Frames,
     Headers,
     framed,
+    next_message,
     refuse,
-    timeout_s,
     trailers,
     trailers_of,
 )
 from kvraft.gateway.metrics import METHOD
-from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.unary import as_node
+from kvraft.gateway.problems import as_node, stopping
 from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX
-from kvraft.reasons import Reason
-from kvraft.wire.status import unexpected
+from kvraft.operations import names_of_rpcs, of_rpc
+from kvraft.reasons import UNREAD, Reason
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
+_PIPELINE = "/kvraft.v1.PipelineService/Pipeline"
 _PASSED_ON = {b"traceparent"}
 """Headers that nodes read, beside the token."""
 _LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL)
 """What gRPC itself says where a connection broke."""
+_NAMES_PEER = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED, grpc.StatusCode.UNKNOWN)
+"""Codes for which gRPC's own message may contain the address of the node."""
 _DETAILS = "grpc-status-details-bin"
 """What nodes say besides."""
 
 Call = grpc.aio.StreamStreamCall[bytes, bytes]
 
 
-async def serve(backend: Backend, streams: OpenStreams, scope: Scope, receive: Receive, send: Send) -> None:
+async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> None:
     """Passes on one call, until it ends or the caller goes."""
-    headers = dict(scope["headers"])
+    headers, path, relay = dict(scope["headers"]), scope["path"], None
     try:
-        token = token_in(headers.get(b"authorization", b"").decode("latin-1"))
-        caller = await backend.caller(token, scope[METHOD])
-        with caller.waiting() as way, streams.open("grpc") as end:
-            route = way.leader if scope["path"] in _FOR_LEADER else way.node
+        caller = await shared.backend.caller(token_of(headers), scope[METHOD])
+        with caller.waiting() as way, shared.streams.open("grpc") as end:
+            route = way.leader if path in _FOR_LEADER else way.node
             endpoint = await reached(route, way.failover.pacing)
             passed = [
                 (name.decode(), headers[name].decode("latin-1")) for name in _PASSED_ON & headers.keys()
             ]
-            call = endpoint.relay(scope["path"], passed, timeout_s(headers))
-            relay = _Relay(scope["path"], call, receive, send)
-            end.add_done_callback(lambda _: relay.end(shutting_down()))
+            relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_of(headers)), receive, send)
+            end.add_done_callback(partial(_stop, relay))
             leaving = None if route is way.node else asyncio.create_task(_leave(way.leader, endpoint, relay))
             try:
-                await relay.run(Frames(headers, backend.policy.bytes_max(CLIENT_MESSAGE_BYTES_MAX)))
+                with Upload(shared.budget, receive) as upload:
+                    limit = shared.backend.policy.bytes_max(CLIENT_MESSAGE_BYTES_MAX)
+                    await relay.run(partial(next_message, upload, headers, limit))
             finally:
                 if leaving is not None:
                     leaving.cancel()
@@ -75,10 +80,19 @@ async def serve(backend: Backend, streams: OpenStreams, scope: Scope, receive: R
                 route.leave(endpoint)  # whoever calls again is to find another
     except OSError:
         raise  # the caller has gone
-    except KvraftError as error:
-        await refuse(send, as_node(error))
-    except Exception as error:  # noqa: BLE001 - whatever it is, its text must reach neither caller nor log
-        await refuse(send, unexpected(error, scope["path"]))
+    except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
+        await (refuse_unread(send, error) if relay is None else refuse(send, as_node(error, in_flight=True)))
+
+
+async def refuse_unread(send: Send, error: Exception) -> None:
+    """Refuses a call of which nothing was forwarded, so that clients know that a retry is safe."""
+    refusal = as_node(error)
+    refusal.metadata[UNREAD] = "true"
+    await refuse(send, refusal)
+
+
+def _stop(relay: _Relay, _: object) -> None:
+    relay.end(stopping())
 
 
 async def reached(route: Route, pacing: Callable[[], Pacing]) -> Endpoint:
@@ -99,8 +113,14 @@ async def _leave(leader: KnownLeader, endpoint: Endpoint, relay: _Relay) -> None
 class _Relay:
     """A call of which one end is here, and one at a node."""
 
-    def __init__(self, path: str, call: Call, receive: Receive, send: Send) -> None:
-        self._path = path
+    def __init__(self, path: str, caller: Caller, call: Call, receive: Receive, send: Send) -> None:
+        self._is_pipeline = path == _PIPELINE
+        self._writes = path in names_of_rpcs() and of_rpc(path).changes_state
+        self._unanswered = 0
+        """Forwarded requests. Only a Pipeline has one response per request, which settles it."""
+        self._has_started = False
+        self._sending = asyncio.Lock()
+        self._caller = caller
         self._call = call
         self._receive = receive
         self._send = send
@@ -109,18 +129,19 @@ class _Relay:
         self.is_lost = False
         """Whether the node did not serve to the end: it died, stops, or knows no leader."""
 
-    def end(self, refusal: RequestError) -> None:
+    def end(self, error: Exception) -> None:
         """Ends the call: its caller is told this."""
-        self._refusal = refusal
+        self._refusal = as_node(error, in_flight=self._writes and self._unanswered > 0)
         self._call.cancel()
 
-    async def run(self, frames: Frames) -> None:
+    async def run(self, read: Callable[[], Awaitable[bytes | None]]) -> None:
         """Passes on both directions until the node has ended the call, or the caller has gone."""
-        asking = asyncio.create_task(self._ask(frames))
+        asking = asyncio.create_task(self._ask(read))
         try:
             await self._call.initial_metadata()
-            await self._send(START)
+            await self._emit(None)
             end = await self._answer()
+            asking.cancel()
             if end is not None:
                 await self._send({"type": "http.response.body", "body": b""})
                 await self._send({"type": "http.response.trailers", "headers": end})
@@ -133,8 +154,8 @@ class _Relay:
         """Passes on what the node says. Returns how it ended; None: the caller has gone."""
         try:
             while isinstance(message := await self._call.read(), bytes):
-                body = framed(message)
-                await self._send({"type": "http.response.body", "body": body, "more_body": True})
+                await self._emit(message)
+                self._unanswered -= self._is_pipeline
         except grpc.aio.AioRpcError as status:
             self.is_lost = status.code() in _LOST
             return _told(status)
@@ -145,27 +166,51 @@ class _Relay:
             return None if self._refusal is None else trailers_of(self._refusal)
         return trailers(grpc.StatusCode.OK, "", await self._call.trailing_metadata())
 
-    async def _ask(self, frames: Frames) -> None:
+    async def _ask(self, read: Callable[[], Awaitable[bytes | None]]) -> None:
         """Passes on what the caller says, at the pace of the node, and waits until they go."""
         try:
-            while (event := await self._receive())["type"] != "http.disconnect":
-                for message in frames.feed(event.get("body", b"")):
-                    await self._call.write(message)
-                if not event.get("more_body"):
-                    await self._call.done_writing()
+            while (message := await read()) is not None:
+                await self._forward(message)
+                del message  # an idle stream must not keep it
+            await self._call.done_writing()
+            while (await self._receive())["type"] != "http.disconnect":
+                pass
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
             return  # the call has ended, and the other direction tells how
-        except RequestError as refusal:
-            self.end(refusal)
-        except Exception as error:  # noqa: BLE001 - whatever it is, its text must reach neither caller nor log
-            self.end(unexpected(error, self._path))
-        else:
-            self._call.cancel()
+        except (ClientDisconnect, OSError):
+            pass
+        except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
+            self.end(error)
+        self._call.cancel()
+
+    async def _forward(self, message: bytes) -> None:
+        allowance = self._caller.allowance
+        if self._is_pipeline and allowance.is_restricted:
+            refusal = await pipeline_policy.refusal(allowance, message)
+            if refusal is not None:
+                await self._emit(refusal)
+                return
+        self._unanswered += 1
+        await self._call.write(message)
+
+    async def _emit(self, message: bytes | None) -> None:
+        """Sends the response headers if they are still due, and a message. Both directions call it."""
+        async with self._sending:
+            if not self._has_started:
+                self._has_started = True
+                await self._send(START)
+            if message is not None:
+                await self._send({"type": "http.response.body", "body": framed(message), "more_body": True})
 
 
 def _told(status: grpc.aio.AioRpcError) -> Headers:
     """Returns what the caller is told. A node that is lost ends the call, and not the caller's connection."""
     metadata = tuple(status.trailing_metadata())
-    if status.code() in _LOST and not any(name == _DETAILS for name, _ in metadata):
-        return trailers_of(RequestError.of(Reason.CONNECTION_LOST, "the node behind the gateway was lost"))
+    if not any(name == _DETAILS for name, _ in metadata):
+        if status.code() in _LOST:
+            return trailers_of(
+                RequestError.of(Reason.CONNECTION_LOST, "the node behind the gateway was lost")
+            )
+        if status.code() in _NAMES_PEER:
+            return trailers(status.code(), status.code().value[1], ())
     return trailers(status.code(), status.details() or "", metadata)

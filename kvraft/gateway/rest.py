@@ -9,7 +9,7 @@ GET /v1/...  Accept: text/event-stream     goes on until the caller leaves (`str
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from typing import Any
+from functools import partial
 
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
@@ -18,173 +18,121 @@ from starlette.responses import Response, StreamingResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from kvraft.client.errors import KvraftError
-from kvraft.gateway import connect, streams, transcoding
-from kvraft.gateway.backend import Backend, Caller
+from kvraft.gateway import conditions, connect, streams, transcoding
+from kvraft.gateway.backend import Caller
+from kvraft.gateway.budget import Upload
+from kvraft.gateway.calls import Call, Shared
+from kvraft.gateway.grpc_frames import media_type_of
 from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.openapi import DOCUMENT
-from kvraft.gateway.problems import TYPE, Problem, problem_of
-from kvraft.gateway.reading import invalid, read_revision
+from kvraft.gateway.parsing import invalid, is_cheap_json, off_loop
+from kvraft.gateway.problems import TYPE, Problem, problem_of, stopping
+from kvraft.gateway.reading import read_revision
 from kvraft.gateway.routes import Route, Router
 from kvraft.gateway.unary import unary_methods
-from kvraft.limits import REQUEST_BYTES_MAX
+from kvraft.operations import names_of_rpcs
 from kvraft.v1 import kv_pb2, message_pb2
-from kvraft.web import body_of, is_foreign
-from kvraft.wire.status import unexpected
+from kvraft.web import is_foreign
 
 LINES = "application/x-ndjson"
+_PROTOCOLS = (
+    "unsupported protocol: use gRPC (application/grpc over HTTP/2, with `te: trailers`) or, for unary "
+    "methods, Connect (application/json or application/proto); gRPC-Web is not supported"
+)
 
 
 class Rest:
     """Answers what is no gRPC."""
 
-    def __init__(self, backend: Backend, open_streams: OpenStreams, origins: Sequence[str]) -> None:
+    def __init__(self, shared: Shared, origins: Sequence[str]) -> None:
         """`origins`: of pages that may call."""
-        self._backend = backend
-        self._streams = open_streams
+        self._shared = shared
         self._origins = origins
         self._router = Router()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        request = Request(scope, receive)
+        request, media_type = Request(scope, receive), media_type_of(dict(scope["headers"])).decode("latin-1")
+        is_connect = request.method == "POST" and media_type in connect.MEDIA_TYPES
+        rpc = unary_methods().get(scope["path"]) if is_connect else None
         try:
-            response = await self._answer(request)
+            with Upload(self._shared.budget, receive) as upload:
+                if rpc is None:
+                    response = await self._answer(request, upload)
+                else:
+                    response = await connect.answer(self._begin(request, rpc.method, upload), rpc, media_type)
         except ClientDisconnect:
             raise
-        except KvraftError as error:
-            response = _told(problem_of(error))
-        except Problem as problem:
-            response = _told(problem)
-        except Exception as error:  # noqa: BLE001 - whatever it is, its text must reach neither caller nor log
-            unexpected(error, scope["method"])
-            response = _told(
-                Problem(500, "INTERNAL", "the gateway failed; its log says why", applied="unknown")
-            )
+        except Exception as error:  # noqa: BLE001 - `problem_of` hides and logs unexpected errors
+            response = _told(problem_of(error)) if rpc is None else connect.error_response(error)
         await response(scope, receive, send)
 
-    async def _answer(self, request: Request) -> ASGIApp:
-        path = request.scope["raw_path"].decode("ascii")
-        if path == "/livez":
-            return Response("ok\n", media_type="text/plain")
+    async def _answer(self, request: Request, upload: Upload) -> ASGIApp:
+        path = request.scope["raw_path"].decode("latin-1")
         if path == "/openapi.json":
             return Response(DOCUMENT.read_bytes(), media_type=transcoding.JSON)
-        if self._streams.is_stopping:
-            headers = {"Connection": "close"}
-            raise Problem(503, "SHUTTING_DOWN", "this gateway is stopping; come again", headers=headers)
-        if path == "/readyz":
-            if await self._backend.is_connected():
-                return Response("ok\n", media_type="text/plain")
-            raise Problem(503, "CONNECT_FAILED", "no node can be reached")
-        rpc = unary_methods().get(path)
-        if rpc is not None and connect.speaks(request):
-            caller, body = await self._enter(request, rpc.method)
-            return await connect.answer(caller, rpc, request, body)
-        found = self._router.find("GET" if request.method == "HEAD" else request.method, path)
-        if not isinstance(found, tuple):
-            if found:
-                allowed = ", ".join(found)
-                raise Problem(
-                    405, "METHOD_NOT_ALLOWED", f"{path} takes {allowed}", headers={"Allow": allowed}
-                )
-            raise Problem(404, "NOT_FOUND", f"there is nothing at {path}; /openapi.json says what there is")
-        route, variables = found
-        caller, body = await self._enter(request, route.method)
-        asked = transcoding.request_of(route, variables, request.scope["query_string"], body)
-        _give_key(asked, request.headers.get("idempotency-key", ""))
-        if streams.EVENTS in request.headers.get("accept", ""):
-            return await _events(self._streams, caller, route, asked, request)
-        if route.method.server_streaming:
-            return await _lines(caller, route, asked)
-        return await _once(caller, route, asked, request)
+        if path in ("/livez", "/readyz"):
+            if path == "/readyz":
+                await self._check_ready()
+            return Response("ok\n", media_type="text/plain")
+        route, variables = self._route(request.method, path)
+        call, is_opaque = self._begin(request, route.method, upload), transcoding.has_opaque_body(route)
+        transcode = partial(transcoding.request_of, route, variables, request.scope["query_string"])
 
-    async def _enter(self, request: Request, method: MethodDescriptor) -> tuple[Caller, bytes]:
-        """Lets in a request for a method. Returns who asks, and the body. Raises Problem, KvraftError."""
+        async def parse(body: bytes) -> Message:
+            return transcode(body) if is_opaque or is_cheap_json(body) else await off_loop(transcode, body)
+
+        asked = await call.admit(await call.read_http(is_opaque=is_opaque), parse)
+        if streams.EVENTS in request.headers.get("accept", ""):
+            return await _events(self._shared.streams, call.caller, route, asked, request)
+        if route.method.server_streaming:
+            return await _lines(call.caller, route, asked)
+        return await _once(call, route, asked, request)
+
+    async def _check_ready(self) -> None:
+        if self._shared.streams.is_stopping:
+            raise stopping()
+        if not await self._shared.backend.is_connected():
+            raise Problem(503, "CONNECT_FAILED", "no node can be reached")
+
+    def _route(self, verb: str, path: str) -> tuple[Route, dict[str, bytes]]:
+        """Returns the route and its path variables. Raises Problem."""
+        found = self._router.find("GET" if verb == "HEAD" else verb, path)
+        if isinstance(found, tuple):
+            return found
+        if path in names_of_rpcs() and verb == "POST":
+            raise Problem(415, "UNIMPLEMENTED", _PROTOCOLS)
+        if allowed := "POST" if path in names_of_rpcs() else ", ".join(found):
+            raise Problem(405, "METHOD_NOT_ALLOWED", f"{path} takes {allowed}", headers={"Allow": allowed})
+        raise Problem(404, "NOT_FOUND", f"there is nothing at {path}; /openapi.json says what there is")
+
+    def _begin(self, request: Request, method: MethodDescriptor, upload: Upload) -> Call:
+        """Starts a REST or Connect call. Raises Problem, KvraftError."""
         request.scope[METHOD] = method.name
+        # An EventSource never reconnects after an error status, so it gets an empty stream instead.
+        if self._shared.streams.is_stopping and streams.EVENTS not in request.headers.get("accept", ""):
+            raise stopping()
         if "authorization" not in request.headers and is_foreign(request, self._origins):
-            raise Problem(403, "FORBIDDEN", "a page of another origin asks: --allow-origin lets it")
-        limit = self._backend.policy.bytes_max(REQUEST_BYTES_MAX)
-        body = await body_of(request, limit)
-        if body is None:
-            raise Problem(413, "MESSAGE_TOO_LARGE", f"at most {limit:,} bytes are taken")
-        return await self._backend.caller(_token(request), method.name), body
+            raise Problem(403, "FORBIDDEN", "this origin is not allowed; see --allow-origin")
+        return Call(self._shared, method, dict(request.scope["headers"]), upload)
 
 
 def _told(problem: Problem) -> Response:
     return Response(problem.body, problem.status, problem.headers, TYPE)
 
 
-def _give_key(asked: Any, key: str) -> None:
-    """Makes a write safe to repeat whose caller has given it a key. Raises Problem."""
-    if key and "request_id" not in asked.DESCRIPTOR.fields_by_name:
-        raise Problem(400, "INVALID_ARGUMENT", "Idempotency-Key is for writes; this can be repeated anyway")
-    if key:
-        asked.request_id.idempotency_key = key.strip('"').encode()
-
-
-def _token(request: Request) -> str:
-    scheme, _, token = request.headers.get("authorization", "").partition(" ")
-    if scheme and scheme.lower() != "bearer":
-        headers = {"WWW-Authenticate": "Bearer"}
-        raise Problem(401, "CREDENTIALS_INVALID", f"{scheme} is not served: show a token", headers=headers)
-    return token.strip()
-
-
-async def _once(caller: Caller, route: Route, asked: Message, request: Request) -> Response:
-    """Answers a call that has one answer. Of keys, the revision of a value is its ETag."""
-    expected = _expected(request, asked)
-    if expected is None:
-        answer = await caller.call(route.method, asked)
-    else:
-        answer = await _conditionally(caller, asked, expected)
+async def _once(call: Call, route: Route, asked: Message, request: Request) -> Response:
+    """Answers a call that has one answer."""
+    reads = route.verb == "GET"
+    answer = await (call.invoke(asked) if reads else conditions.write(call, request, asked))
     body, media_type = transcoding.body_of(route, answer)
-    headers = {"Cache-Control": "no-store"}
-    if isinstance(answer, kv_pb2.GetResponse):
-        tag = f'"{answer.kv.mod_revision}"'
-        headers = {"Cache-Control": "private, no-cache", "ETag": tag}
-        if tag in request.headers.get("if-none-match", ""):  # it may be one of several
-            return Response(status_code=304, headers=headers)
-    elif isinstance(answer, kv_pb2.PutResponse):
-        headers["ETag"] = f'"{answer.header.revision}"'
+    etag = conditions.etag_of(answer)
+    headers = {"Cache-Control": "private, no-cache" if reads and etag else "no-store"}
+    if etag is not None:
+        headers["ETag"] = etag
+    if reads and conditions.is_not_modified(request, etag):
+        return Response(status_code=304, headers=headers)
     return Response(body, headers=headers, media_type=media_type)
-
-
-def _expected(request: Request, asked: Message) -> int | None:
-    """Returns the revision that a key must have to be written; 0: it must not exist; None: any. Raises
-    InvalidArgument for conditions that are not served, as whoever sets one relies on it."""
-    tag, other_tag = request.headers.get("if-match"), request.headers.get("if-none-match")
-    if request.method in ("GET", "HEAD") or (tag is None and other_tag is None):
-        return None
-    if isinstance(asked, kv_pb2.PutRequest) and tag is None and other_tag == "*":
-        return 0
-    if isinstance(asked, (kv_pb2.PutRequest, kv_pb2.DeleteRequest)) and tag and other_tag is None:
-        revision = read_revision("If-Match", tag.strip('"'))
-        if revision:
-            return revision
-    raise invalid("conditions are `If-Match` with an ETag, for a key, and `If-None-Match: *`, for a new one")
-
-
-async def _conditionally(caller: Caller, asked: Any, expected: int) -> Message:
-    """Writes or deletes a key that has the expected revision. Raises Problem if it has another."""
-    if asked.return_previous:
-        raise invalid("return_previous goes without a condition: who knows the ETag knows the value")
-    request = kv_pb2.CompareAndSetRequest(key=asked.key, expected_revision=expected)
-    if asked.HasField("request_id"):
-        request.request_id.CopyFrom(asked.request_id)
-    deletes = isinstance(asked, kv_pb2.DeleteRequest)
-    if deletes:
-        request.delete = True
-    else:
-        request.value, request.lease_id = asked.value, asked.lease_id
-    method = kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["CompareAndSet"]
-    answer = await caller.call(method, request)
-    assert isinstance(answer, kv_pb2.CompareAndSetResponse)
-    if not answer.succeeded:
-        headers = {"ETag": f'"{answer.current.mod_revision}"'} if answer.HasField("current") else {}
-        what = f"the key holds {headers.get('ETag', 'nothing')}; read it again"
-        raise Problem(412, "ETAG_MISMATCH", what, headers=headers)
-    if deletes:
-        return kv_pb2.DeleteResponse(header=answer.header, deleted=True)
-    return kv_pb2.PutResponse(header=answer.header)
 
 
 async def _lines(caller: Caller, route: Route, asked: Message) -> Response:
@@ -243,18 +191,8 @@ def let_in(origins: Sequence[str], app: ASGIApp) -> ASGIApp:
     return CORSMiddleware(
         app,
         allow_origins=origins,
-        allow_methods=["GET", "PUT", "POST", "DELETE", "PATCH"],
-        allow_headers=[
-            "Authorization",
-            "Content-Type",
-            "If-Match",
-            "If-None-Match",
-            "Last-Event-ID",
-            "Idempotency-Key",
-            "Connect-Protocol-Version",
-            "Connect-Timeout-Ms",
-            "traceparent",
-            "tracestate",
-        ],
-        expose_headers=["ETag", "Retry-After"],
+        allow_credentials="*" not in origins,
+        allow_methods=["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH"],
+        allow_headers=["*"],  # the origin is trusted, and tracing and HTTP libraries add their own
+        expose_headers=["ETag", "Retry-After", "WWW-Authenticate"],
     )

@@ -81,7 +81,7 @@ class Router:
             if match is None:
                 continue
             if route.verb == verb:
-                values = map(unquote_to_bytes, match.groups())
+                values = (unquote_to_bytes(each.encode("latin-1")) for each in match.groups())
                 return route, dict(zip(route.variables, values, strict=True))
             allowed.append(route.verb)
         return allowed

@@ -16,12 +16,22 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from kvraft.gateway.parsing import invalid
 from kvraft.gateway.problems import Problem
-from kvraft.gateway.reading import fields_of, fill, has_fields, invalid, read
+from kvraft.gateway.reading import fields_of, fill, has_fields, read
 from kvraft.gateway.routes import Route
 
 OCTETS = "application/octet-stream"
 JSON = "application/json"
+PLACEHOLDER = b"-"
+"""Stands in a path for the id or key "." or "..", which is then given in the query. URL parsers remove such
+segments from a path even if they are percent-encoded."""
+
+
+def has_opaque_body(route: Route) -> bool:
+    """Returns whether the body is a value that is stored byte for byte."""
+    field = route.method.input_type.fields_by_name.get(route.body)
+    return field is not None and field.type == FieldDescriptor.TYPE_BYTES
 
 
 def request_of(route: Route, path: Mapping[str, bytes], query: bytes, body: bytes) -> Message:
@@ -30,15 +40,21 @@ def request_of(route: Route, path: Mapping[str, bytes], query: bytes, body: byte
     message: Any = message_factory.GetMessageClass(route.method.input_type)()
     if route.body == "*":
         read(body or b"{}", message)
-    elif route.body and message.DESCRIPTOR.fields_by_name[route.body].type == FieldDescriptor.TYPE_BYTES:
+    elif has_opaque_body(route):
         setattr(message, route.body, body)
     elif route.body:
         read(body or b"{}", getattr(message, route.body)).SetInParent()
     elif body:
         raise invalid(f"{route.verb} {route.template} takes no body")
     found: dict[str, Any] = {}
-    for name, value in (*_pairs(query), *path.items()):
-        _put(found, message.DESCRIPTOR, name, value)
+    in_query: dict[tuple[str, ...], bytes] = {}
+    for name, value in _pairs(query):
+        in_query[_put(found, message.DESCRIPTOR, name, value)] = value
+    for name, value in path.items():
+        meant = in_query.get(tuple(name.split(".")), value) if value == PLACEHOLDER else value
+        if meant not in (value, b".", b".."):
+            raise invalid(f'the placeholder "-" stands only for "." and ".."; put this {name} in the path')
+        _put(found, message.DESCRIPTOR, name, meant)
     filled: Message = fill(message, found)
     return filled
 
@@ -50,14 +66,16 @@ def _pairs(query: bytes) -> Iterator[tuple[str, bytes]]:
         yield name, value.encode("latin-1")
 
 
-def _put(found: dict[str, Any], message: Descriptor, name: str, value: bytes) -> None:
-    """Puts a value of an address where JSON would have it. Raises InvalidArgument."""
+def _put(found: dict[str, Any], message: Descriptor, name: str, value: bytes) -> tuple[str, ...]:
+    """Puts a value of an address where JSON would have it; returns its field path. Raises InvalidArgument."""
+    names = []
     *above, last = name.split(".")
     for part in above:
         field = _field(message, part, name)
         if field.message_type is None or field.is_repeated or not has_fields(field.message_type):
             raise invalid(f"{name}: {part} has no fields")
         found, message = found.setdefault(field.name, {}), field.message_type
+        names.append(field.name)
     field = _field(message, last, name)
     if field.message_type is not None and has_fields(field.message_type):
         raise invalid(f"{name} has fields: name one, such as {name}.x")
@@ -65,6 +83,7 @@ def _put(found: dict[str, Any], message: Descriptor, name: str, value: bytes) ->
         found.setdefault(field.name, []).append(_as_json(field, name, value))
     else:
         found[field.name] = _as_json(field, name, value)
+    return (*names, field.name)
 
 
 def _field(message: Descriptor, part: str, name: str) -> FieldDescriptor:

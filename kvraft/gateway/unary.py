@@ -7,41 +7,24 @@ the same time goes to the cluster together. All other calls are passed on (`rela
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import cache
-from typing import Any, NamedTuple
+from functools import cache, partial
+from typing import NamedTuple
 
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
+from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Send
 
-from kvraft.authorization import token_in
-from kvraft.client.errors import (
-    DeadlineExceeded,
-    InternalError,
-    KvraftError,
-    ResourceExhausted,
-    Unavailable,
-)
-from kvraft.errors import RequestError
-from kvraft.gateway.backend import Backend
-from kvraft.gateway.grpc_frames import PREFIX_BYTES, START, framed, only_message, refuse, timeout_s, too_large
+from kvraft.gateway.budget import Upload
+from kvraft.gateway.calls import Call, Headers, Shared
+from kvraft.gateway.grpc_frames import START, framed, refuse
 from kvraft.gateway.metrics import GONE
-from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX
+from kvraft.gateway.parsing import decode
+from kvraft.gateway.problems import as_node
 from kvraft.operations import contract
-from kvraft.reasons import Reason
-from kvraft.wire.status import unexpected
 
-_REASONS: Mapping[type[KvraftError], Reason] = {
-    DeadlineExceeded: Reason.REVISION_NOT_REACHED,
-    Unavailable: Reason.CONNECT_FAILED,
-    ResourceExhausted: Reason.OVERLOADED,
-    InternalError: Reason.INTERNAL,
-}
-"""Of failures for which no node has given one: it has the same code, and was applied as little."""
 _SUCCEEDED = {"type": "http.response.trailers", "headers": [(b"grpc-status", b"0")]}
-
-Headers = Mapping[bytes, bytes]
 
 
 class Unary(NamedTuple):
@@ -65,73 +48,22 @@ def unary_methods() -> Mapping[str, Unary]:
     }
 
 
-async def serve(backend: Backend, unary: Unary, headers: Headers, receive: Receive, send: Send) -> str:
+async def serve(shared: Shared, unary: Unary, headers: Headers, receive: Receive, send: Send) -> str:
     """Answers one call. Returns its status."""
     try:
-        answer = await _answer(backend, unary, headers, receive)
-    except RequestError as error:
-        failure = error
-    except KvraftError as error:
+        with Upload(shared.budget, receive) as upload:
+            call = Call(shared, unary.method, headers, upload)
+            answer = await call.invoke(
+                await call.admit(await call.read_grpc(), partial(decode, unary.request))
+            )
+    except ClientDisconnect:
+        return GONE
+    except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
         failure = as_node(error)
-    except Exception as error:  # noqa: BLE001 - whatever it is, its text must reach neither caller nor log
-        failure = unexpected(error, unary.method.full_name)
     else:
-        if answer is None:
-            return GONE
         await send(START)
         await send({"type": "http.response.body", "body": framed(answer.SerializeToString())})
         await send(_SUCCEEDED)
         return "OK"
     await refuse(send, failure)
     return failure.reason.code
-
-
-async def _answer(backend: Backend, unary: Unary, headers: Headers, receive: Receive) -> Message | None:
-    """Returns the answer; None: the caller went."""
-    size_bytes_max = backend.policy.bytes_max(CLIENT_MESSAGE_BYTES_MAX)
-    body = await _body(receive, size_bytes_max)
-    if body is None:
-        return None
-    token = token_in(headers.get(b"authorization", b"").decode("latin-1"))
-    caller = await backend.caller(token, unary.method.name)
-    message = only_message(body, headers, size_bytes_max)
-    return await caller.call(unary.method, _decoded(unary, message), timeout_s(headers))
-
-
-async def _body(receive: Receive, message_bytes_max: int) -> bytes | None:
-    """Returns what a caller says; None: they went amid it."""
-    body = b""
-    while (event := await receive())["type"] != "http.disconnect":
-        piece: bytes = event.get("body", b"")
-        body += piece
-        if len(body) > PREFIX_BYTES + message_bytes_max:
-            raise too_large(message_bytes_max)
-        if not event.get("more_body"):
-            return body
-    return None
-
-
-def _decoded(unary: Unary, data: bytes) -> Any:
-    try:
-        return unary.request.FromString(data)
-    except DecodeError:
-        what = (
-            f"{len(data):,} bytes were sent that are no request of {unary.method.name}; nothing was applied"
-        )
-        raise RequestError(Reason.INVALID_ARGUMENT, what) from None
-
-
-def as_node(error: KvraftError) -> RequestError:
-    """Returns a failure as a node would have told it."""
-    fields = [each.field for each in getattr(error, "violations", ())]
-    oldest = getattr(error, "oldest_revision", 0)
-    reason = Reason.__members__.get(error.reason)
-    if reason is None or (reason.applied, error.applied) == ("no", "unknown"):
-        # The reason is that of the last attempt, or the library's own; one before may have been applied.
-        reason = _REASONS.get(type(error), Reason.OUTCOME_UNKNOWN)
-    return RequestError(
-        reason,
-        str(error),
-        field=fields[0] if fields else None,
-        metadata={"oldest_revision": str(oldest)} if oldest else None,
-    )

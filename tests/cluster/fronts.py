@@ -10,6 +10,7 @@ import ssl
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from pathlib import Path
@@ -110,6 +111,7 @@ def front(
     try:
         while not gateway.is_there():
             assert process.poll() is None
+            time.sleep(0.05)
         yield gateway
     finally:
         process.terminate()

@@ -9,7 +9,7 @@ from typing import Any, cast
 from structlog.testing import capture_logs
 
 from kvraft.gateway.backend import Backend
-from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.calls import Shared
 from kvraft.gateway.policy import Policy
 from kvraft.gateway.rest import Rest
 
@@ -49,7 +49,7 @@ async def asked(rest: Rest, path: str) -> tuple[int, bytes]:
 
 def test_a_bug_tells_neither_the_caller_nor_the_log_what_was_in_hand() -> None:
     with capture_logs() as lines:
-        status, body = asyncio.run(asked(Rest(cast(Backend, Broken()), OpenStreams(), ()), "/v1/keys/a"))
+        status, body = asyncio.run(asked(Rest(Shared(cast(Backend, Broken())), ()), "/v1/keys/a"))
     assert (status, json.loads(body)["applied"]) == (500, "unknown")
     assert [line["error"] for line in lines] == ["RuntimeError"]
     assert SECRET not in str(lines) + body.decode()

@@ -102,7 +102,7 @@ def test_there_is_another_verb_or_nothing() -> None:
         ("POST", "/v1/messages", b"", b"[1]", "not a JSON object"),
         ("POST", "/v1/messages", b"", b"{", "not JSON"),
         ("POST", "/v1/messages", b"", b"\xff", "not JSON"),
-        ("POST", "/v1/messages", b"", b"[" * 100_000, "not JSON"),
+        ("POST", "/v1/messages", b"", b"[" * 10_000, "not JSON"),
         ("POST", "/v1/messages", b"", b'{"ttl": "1 day"}', "ttl"),
         ("POST", "/v1/messages", b"", b'{"mesage": {}}', "mesage"),
         ("DELETE", "/v1/keys", b"", b"", "DeleteRange names no range"),

@@ -14,6 +14,7 @@ from structlog.testing import capture_logs
 
 from kvraft.client.errors import DeadlineExceeded, KvraftError, OutcomeUnknown, ResourceExhausted, Unavailable
 from kvraft.gateway.backend import Backend
+from kvraft.gateway.calls import Shared
 from kvraft.gateway.policy import Policy
 from kvraft.gateway.unary import serve, unary_methods
 
@@ -49,7 +50,7 @@ def told(error: Exception, body: Sequence[bytes] = (bytes(5),)) -> tuple[str, st
 
     put = unary_methods()["/kvraft.v1.KvService/Put"]
     headers = {b"authorization": b"bearer t0ken"}
-    code = asyncio.run(serve(cast(Backend, Failing(error)), put, headers, receive, send))
+    code = asyncio.run(serve(Shared(cast(Backend, Failing(error))), put, headers, receive, send))
     assert SECRET not in str(sent)
     data = dict(sent[0]["headers"])[b"grpc-status-details-bin"]
     status = status_pb2.Status.FromString(base64.b64decode(data + b"=" * (-len(data) % 4)))

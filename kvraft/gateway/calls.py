@@ -1,0 +1,152 @@
+"""The rules of a call, shared by REST, Connect and gRPC: credentials, policy, size limits, compression,
+idempotency keys and timeouts. A protocol module only translates its wire format; `problems` maps errors."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Any
+
+from google.protobuf import message_factory
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message import Message
+
+from kvraft.client.errors import Unauthenticated
+from kvraft.gateway import grpc_frames
+from kvraft.gateway.backend import Backend, Caller
+from kvraft.gateway.budget import Budget, Upload
+from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
+from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
+from kvraft.operations import Operation, operations
+from kvraft.v1 import message_pb2
+
+READ_BYTES_MAX = 64 << 10
+"""Size limit of a read request. Valid ones are much smaller, and a read may wait for a long time."""
+_READ_COPIES = 4
+_QUEUE_TIMEOUT_S = 10.0
+"""How long a call without a timeout of its own waits for memory."""
+_TIMEOUT_DIGITS_MAX = 10
+
+Headers = Mapping[bytes, bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class Shared:
+    """The state that all requests of a gateway share."""
+
+    backend: Backend
+    streams: OpenStreams = field(default_factory=OpenStreams)
+    budget: Budget = field(default_factory=Budget)
+
+
+class Call:
+    """One call with a single request. Use it in order: a `read_*` method, `admit`, `invoke`."""
+
+    __slots__ = ("_headers", "_method", "_shared", "_timeout_s", "_upload", "_writes", "caller", "token")
+
+    caller: Caller
+    """Set by `admit`."""
+
+    def __init__(self, shared: Shared, method: MethodDescriptor, headers: Headers, upload: Upload) -> None:
+        """Raises KvraftError if a header is malformed."""
+        self._shared = shared
+        self._method = method
+        self._headers = headers
+        self._upload = upload
+        self._writes = _operation(method).changes_state
+        self._timeout_s = timeout_of(headers)
+        self.token = token_of(headers)
+
+    async def read_http(self, *, is_opaque: bool = False) -> bytes:
+        """Returns the HTTP body, decompressed unless it is an opaque value."""
+        limit = self._limit(REQUEST_BYTES_MAX)
+        body = await self._upload.read_all(limit)
+        encoding = self._headers.get(b"content-encoding", b"").lower()
+        if is_opaque or not body or encoding in (b"", b"identity"):
+            return body
+        return await decompress(body, encoding, limit)
+
+    async def read_grpc(self) -> bytes:
+        """Returns the only message of a gRPC call, decompressed."""
+        return await grpc_frames.only_message(
+            self._upload, self._headers, self._limit(CLIENT_MESSAGE_BYTES_MAX)
+        )
+
+    async def admit(self, body: bytes, decode: Callable[[bytes], Awaitable[Message]]) -> Message:
+        """Applies the policy and the memory budget, and returns the request with its idempotency key."""
+        backend = self._shared.backend
+        self.caller = await backend.caller(self.token, self._method.name)
+        if len(body) <= TRIVIAL_BYTES_MAX:
+            request = await decode(body)
+        else:
+            with self.caller.busy():
+                self._upload.charge(len(body) * (1 if self._writes else _READ_COPIES))
+                if self._writes:
+                    await self._upload.wait_for_turn(self._timeout_s or _QUEUE_TIMEOUT_S)
+                request = await decode(body)
+        if key := self._headers.get(b"idempotency-key"):
+            _set_idempotency_key(request, key)
+        return request
+
+    def invoke(self, request: Message, method: MethodDescriptor | None = None) -> Awaitable[Message]:
+        """Sends the request to the cluster. `method` replaces the admitted one, for conditional writes."""
+        if type(request) is message_pb2.PullMessagesRequest and request.wait.ToNanoseconds() > 0:
+            return self._long_poll(request)
+        return self.caller.call(method or self._method, request, self._timeout_s)
+
+    async def _long_poll(self, request: message_pb2.PullMessagesRequest) -> Message:
+        """Waits for messages. A gateway that stops cuts the wait short instead of dropping the call."""
+        with self._shared.streams.open("polls") as end:
+            polling = asyncio.create_task(self.caller.call(self._method, request, self._timeout_s))
+            try:
+                await asyncio.wait((polling, end), return_when=asyncio.FIRST_COMPLETED)
+                if polling.done():
+                    return polling.result()
+            finally:
+                polling.cancel()
+        request.ClearField("wait")
+        return await self.caller.call(self._method, request, self._timeout_s)
+
+    def _limit(self, write_bytes_max: int) -> int:
+        return self._shared.backend.policy.bytes_max(write_bytes_max if self._writes else READ_BYTES_MAX)
+
+
+def token_of(headers: Headers) -> str:
+    """Returns the bearer token, or "". The scheme is optional, as on a node. Raises Unauthenticated."""
+    words = headers.get(b"authorization", b"").split()
+    if words and words[0].lower() == b"bearer":
+        del words[0]
+    if len(words) > 1:
+        raise Unauthenticated("expected `Authorization: Bearer TOKEN`", reason="CREDENTIALS_INVALID")
+    return words[0].decode("latin-1") if words else ""
+
+
+def timeout_of(headers: Headers) -> float | None:
+    """Returns the caller's timeout in seconds, if there is one. Raises InvalidArgument."""
+    text = headers.get(b"connect-timeout-ms")
+    if not text:
+        return grpc_frames.timeout_s(headers)
+    if not text.isdigit() or len(text) > _TIMEOUT_DIGITS_MAX:
+        raise invalid("Connect-Timeout-Ms must be a number of up to 10 digits")
+    return max(0.001, int(text) / 1_000)
+
+
+def _set_idempotency_key(request: Any, header: bytes) -> None:
+    """Copies the header into the request. It is ignored only if a retry is harmless without it."""
+    if "request_id" in request.DESCRIPTOR.fields_by_name:
+        key = header.decode("latin-1").strip('"').encode()
+        if not key:
+            raise invalid("Idempotency-Key is empty")
+        if request.request_id.idempotency_key not in (b"", key):
+            raise invalid("Idempotency-Key differs from request_id.idempotency_key; set only one of them")
+        request.request_id.idempotency_key = key
+    elif not (operation := operations()[type(request)]).is_repeatable:
+        raise invalid(f"{operation.name} does not support Idempotency-Key")
+
+
+@cache
+def _operation(method: MethodDescriptor) -> Operation:
+    return operations()[message_factory.GetMessageClass(method.input_type)]
