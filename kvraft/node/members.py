@@ -32,6 +32,7 @@ from kvraft.raft.events import (
     Reseed,
     TransferLeadership,
 )
+from kvraft.raft.membership import moves
 from kvraft.raft.ready import Refusal
 from kvraft.raft.types import NodeId
 from kvraft.reasons import Reason
@@ -206,8 +207,16 @@ class Members:
     def _try(self, asked: _Asked) -> None:
         """Makes a change if those who would vote then are up *now*, and who is reseeded is down; for an
         election timeout that may show."""
+        moves_leader = (
+            isinstance(asked.change, Describe)
+            and asked.change.node_id == self._replica.node_id
+            and moves(self._replica.raft.configuration, asked.change)
+        )
 
         def on_outcome(outcome: Configuration | Refusal | RequestError) -> None:
+            if moves_leader and isinstance(outcome, Configuration) and len(outcome.voters) > 1:
+                # A leader dials its followers, so it would keep leading at an address that nobody reaches.
+                self._replica.tell(TransferLeadership(target=None))
             waited_ms = self._replica.now_ms - asked.at_ms
             if outcome in _MAY_PASS and waited_ms <= self._replica.settings.leaderless_timeout_ms:
                 self._not_yet.append(asked)
@@ -236,7 +245,7 @@ class Members:
         not_yet, self._not_yet = self._not_yet, []
         for asked in not_yet:
             self._try(asked)
-        if now_ms < self._due_ms:
+        if now_ms < self._due_ms and not self._can_set_first_level():
             return
         self._due_ms = now_ms + LOOK_INTERVAL_MS
         self._find_answers()
@@ -246,6 +255,15 @@ class Members:
         elif not self._is_changing and (change := self._next_change()) is not None:
             self._is_changing = True
             self._replica.change_membership(change, self._on_own_change)
+
+    def _can_set_first_level(self) -> bool:
+        """A new cluster has no feature level until its leader has recorded its own build."""
+        replica = self._replica
+        return (
+            not replica.raft.configuration.level
+            and replica.node_id in self._heard
+            and replica.knows_all_committed
+        )
 
     def _part_with_removed(self) -> None:
         """Ends the streams of who was removed since the last time: it would go on asking for its clients."""

@@ -92,6 +92,10 @@ def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_m
         if voter == state.node_id
         or (leader.progress[voter].last_heard_ms > heard_after_ms and _keeps_up(state, leader, voter))
     ]
+    if isinstance(change, Describe) and moves(state.configuration, change) and len(members.voters) > 1:
+        # The new address is used as soon as the entry is appended. If it is wrong, the other voters must be
+        # able to commit both this change and its correction.
+        active = [voter for voter in active if voter != change.node_id]
     if not members.has_quorum(active):
         return Refusal.NO_MAJORITY
     index = state.append_own(leader, EntryKind.CONFIGURATION, members.encode())
@@ -102,6 +106,12 @@ def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_m
     }
     reading.confirm_rounds(state, leader)  # of which fewer answers may be enough now
     return index
+
+
+def moves(configuration: Configuration, change: Describe) -> bool:
+    """Returns whether the change replaces the peer address of a member."""
+    member = configuration.member(change.node_id)
+    return member is not None and member.peer_address != change.peer_address
 
 
 def _objection(state: State, leader: Leader) -> Refusal | None:

@@ -130,7 +130,8 @@ def update(
 ) -> None:
     """Say where a node is reached, or how it is labelled.
 
-    What is not given stays; labels that are given take the place of all there are.
+    What is not given stays; labels that are given take the place of all there are. A new peer address
+    is refused unless the other voters form a quorum without this node.
 
     \b
     kvctl member update 4 --peer-address 10.0.1.4:7002

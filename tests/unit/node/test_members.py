@@ -25,6 +25,7 @@ from kvraft.raft.events import (
     Recognise,
     Remove,
     Reseed,
+    TransferLeadership,
 )
 from kvraft.raft.ready import Refusal
 from kvraft.reasons import Reason
@@ -54,7 +55,7 @@ class Replica:
     def __init__(self, *, leads: bool = True) -> None:
         self.raft: Any = self
         self.store: Any = self
-        self.leads = leads
+        self.leads = self.knows_all_committed = leads
         self.node_id = NodeId(1 if leads else 3)
         self.leader_id = NodeId(1) if leads else NodeId(2)
         self.configuration = FOUNDERS
@@ -152,6 +153,26 @@ def test_a_node_that_was_invited_and_not_heard_has_its_place() -> None:
     replica.configuration = Configuration((*FOUNDERS.records, invited), NodeId(5))
     assert asked(members_of(replica), ADD) == replica.configuration
     assert replica.changes == []
+
+
+def test_a_leader_transfers_leadership_when_its_peer_address_changes() -> None:
+    replica = Replica()
+    members = members_of(replica)
+    asked(members, cluster_pb2.UpdateMemberRequest(member_id=2, peer_address="new:2"))
+    asked(members, cluster_pb2.UpdateMemberRequest(member_id=1, client_address="new:1"))
+    assert replica.told == []
+    asked(members, cluster_pb2.UpdateMemberRequest(member_id=1, peer_address="new:2"))
+    assert replica.told == [TransferLeadership(target=None)]
+
+
+def test_the_first_leader_sets_the_feature_level_without_delay() -> None:
+    replica = Replica()
+    replica.configuration = Configuration.of((1, 2, 3))
+    members = members_of(replica)
+    members.look(0)
+    members.heard(NodeId(1), 1, BUILD)
+    members.look(1)
+    assert replica.changes == [Recognise(node_id=NodeId(1), incarnation=1, build=BUILD)]
 
 
 def test_a_refusal_has_a_reason() -> None:

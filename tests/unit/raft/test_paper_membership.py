@@ -493,6 +493,28 @@ def test_the_highest_id_has_no_successor() -> None:
     assert cluster.change(NODE_ID_MAX, learner()) is Refusal.NO_ID_LEFT
 
 
+@pytest.mark.parametrize(("voters", "down"), [(2, ()), (3, (3,)), (5, (4, 5))])
+@pytest.mark.parametrize("moved", [1, 2], ids=["leader", "follower"])
+def test_a_voter_needed_for_quorum_keeps_its_peer_address(
+    voters: int, down: tuple[int, ...], moved: NodeId
+) -> None:
+    cluster = led(voters)
+    for node_id in down:
+        cluster.crash(node_id)
+    cluster.pass_ms(1_000)
+    move = Describe(node_id=moved, client_address="", peer_address="typo:2")
+    assert cluster.change(1, move) is Refusal.NO_MAJORITY
+    make(cluster, Describe(node_id=moved, client_address="new:1", peer_address="", labels={"zone": "b"}))
+    for node_id in down:
+        make(cluster, Describe(node_id=NodeId(node_id), client_address="", peer_address=f"new{node_id}:2"))
+
+
+def test_the_only_voter_can_change_its_peer_address() -> None:
+    cluster = led(1)
+    make(cluster, Describe(node_id=NodeId(1), client_address="", peer_address="new:2"))
+    assert cluster[1].raft.configuration.records[0].peer_address == "new:2"
+
+
 def test_a_member_moves_and_is_labelled() -> None:
     cluster = led()
     moved = Describe(
