@@ -71,6 +71,8 @@ def check_socket(path: Path) -> None:
 def listen(address: str) -> socket.socket:
     """Returns a socket that listens at a (valid) address. Raises AddressError."""
     host, port = parse_address(address)
+    if host == "::" and not socket.has_dualstack_ipv6():
+        host = "0.0.0.0"  # noqa: S104 - as in gRPC, the wildcard also works on a kernel without IPv6
     try:
         family, _, _, _, where = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         is_v6 = family is socket.AF_INET6

@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable, Mapping
-from ipaddress import ip_address
-from typing import TypeVar, cast, get_args
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from ipaddress import IPv6Address, ip_address
+from typing import Any, TypeVar, cast, get_args
 
 from kvraft.addresses import listen
 from kvraft.config_values import LogLevel
@@ -76,7 +76,7 @@ class OpsEndpoint:
         answer = self._paths.get(request.path)
         if answer is None:
             return Response("".join(f"{path}\n" for path in self._paths), status=404)
-        if request.path.startswith("/debug/") and not ip_address(request.caller).is_loopback:
+        if request.path.startswith("/debug/") and not _is_loopback(request.caller):
             return Response("ask from the machine of the node\n", status=403)
         try:
             return await answer(request)
@@ -89,8 +89,11 @@ class OpsEndpoint:
         async def reading() -> T:
             return read()
 
+        return await self._in_node_loop(reading())
+
+    async def _in_node_loop(self, work: Coroutine[Any, Any, T]) -> T:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
-            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(reading(), self._node_loop))
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._node_loop))
 
     async def _metrics(self, request: Request) -> Response:
         subject = self._subject
@@ -112,7 +115,7 @@ class OpsEndpoint:
         subject = self._subject
         if subject is None:
             return _checked({"started": False})
-        return _checked(await self._of_node(lambda: readiness.checks(subject.node)))
+        return _checked(await self._in_node_loop(readiness.checks(subject.node)))
 
     async def _startupz(self, _: Request) -> Response:
         return _checked({"started": self._subject is not None})
@@ -139,6 +142,13 @@ class OpsEndpoint:
         except ValueError:
             return Response("seconds is a number\n", status=400)
         return Response(await debugging.profile(seconds))
+
+
+def _is_loopback(caller: str) -> bool:
+    address = ip_address(caller)
+    if isinstance(address, IPv6Address) and address.ipv4_mapped:  # an IPv4 caller of a dual-stack socket
+        return address.ipv4_mapped.is_loopback
+    return address.is_loopback
 
 
 def _checked(checks: Mapping[str, bool]) -> Response:
