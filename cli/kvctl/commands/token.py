@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import io
+import os
+import stat
+import sys
 from typing import TYPE_CHECKING
 
 import click
 
 from kvctl.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
+from kvctl.output import Columns, print_note, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -52,14 +56,29 @@ def list_(settings: Settings) -> None:
 def add(settings: Settings, *, principal: str, days: float, note: str) -> None:
     """Make a token and print it. It cannot be shown again.
 
-    A principal can have four, so that the next one is in use before the last one ends.
+    A principal can have four, so that the next one is in use before the last one ends. If stdout is a
+    world-readable file, its mode is set to 0600 first.
 
     \b
     kvctl token add chat-service > chat-service.token
     """
     with connect(settings) as client:
         added = client.auth.create_token(principal, days=days, note=note)
+    _protect_stdout()
     show(settings, added, added.token)
+
+
+def _protect_stdout() -> None:
+    """Makes the file that stdout is redirected to private, if every user has access to it."""
+    try:
+        descriptor = sys.stdout.fileno()
+        mode = os.fstat(descriptor).st_mode
+        if hasattr(os, "fchmod") and stat.S_ISREG(mode) and mode & stat.S_IRWXO:
+            os.fchmod(descriptor, 0o600)
+    except io.UnsupportedOperation:
+        return  # stdout is not a file
+    except OSError as error:
+        print_note(f"warning: the token file is readable by all users: chmod failed: {error.strerror}")
 
 
 @token.command(cls=Command)
