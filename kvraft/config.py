@@ -12,7 +12,6 @@ import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -24,6 +23,7 @@ from kvraft.invitation import Invitation
 from kvraft.limits import NUMBER_MAX
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.settings import Settings
+from kvraft.tracing.extra import missing_package
 
 RELOADABLE = frozenset(
     {"disk_reserve_bytes", "state_quota_bytes", "slow_call_ms", "tracing_ratio", "log_level"}
@@ -102,6 +102,13 @@ class ServerConfig:
         if self.backup_directory is None:
             return None
         return self.backup_keep.longest(timedelta(milliseconds=self.backup_interval_ms))
+
+    @property
+    def transport_flags(self) -> list[str]:
+        """The flags that give a new member the same transport security as this node."""
+        files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
+        flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
+        return [*flags, flag("insecure")] if self.insecure else flags
 
     @property
     def cluster_id(self) -> int:
@@ -243,8 +250,8 @@ class _Found:
         config = ServerConfig(**values)
         self._check_timing(config)
         self._check_links(config)
-        if config.tracing_endpoint is not None and find_spec("opentelemetry") is None:
-            self._refuse("tracing_endpoint", "needs OpenTelemetry: pip install 'kvraft[tracing]'")
+        if config.tracing_endpoint is not None and (package := missing_package()) is not None:
+            self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
         return config
 
     def _accept(self, invitation: Invitation) -> None:

@@ -51,9 +51,10 @@ class Alarms:
 
     __slots__ = ("_certificates", "_replica", "_since_ms")
 
-    def __init__(self, replica: Replica, certificates: Mapping[str, int] = MappingProxyType({})) -> None:
-        """`certificates`: those that end soon, by the link that they are shown on, with the days that are
-        left."""
+    def __init__(
+        self, replica: Replica, certificates: Mapping[cluster_pb2.AlarmKind, str] = MappingProxyType({})
+    ) -> None:
+        """`certificates` is a live view of the messages of the active TLS alarms."""
         self._replica = replica
         self._certificates = certificates
         self._since_ms: dict[tuple[cluster_pb2.AlarmKind, int], int] = {}
@@ -82,13 +83,9 @@ class Alarms:
                 message=f"node {peer}, or somebody in its name, sent what no correct node sends, and was "
                 f"refused {refusal.count} times; the last time it {refusal.why}",
             )
-        for link, days_left in self._certificates.items():
-            yield cluster_pb2.Alarm(
-                kind=cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING,
-                member_id=own,
-                message=f"the certificate that node {own} shows to {link} ends in {days_left} days; put "
-                "another one in the place of its file, and the node takes it without a restart",
-            )
+        for kind, problem in self._certificates.items():
+            message = f"node {own}: {problem}; replace the files, which are reloaded without a restart"
+            yield cluster_pb2.Alarm(kind=kind, member_id=own, message=message)
         if replica.fence.refusal is not None:
             yield _diverged(
                 own,

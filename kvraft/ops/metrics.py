@@ -24,6 +24,10 @@ from kvraft.v1 import cluster_pb2
 from kvraft.version import __version__
 
 if TYPE_CHECKING:
+    from datetime import datetime
+
+    from cryptography.x509 import Certificate
+
     from kvraft.scheduled_backups import ScheduledBackups
 
 
@@ -99,15 +103,19 @@ def _backups(read: Callable[[ScheduledBackups], float]) -> Callable[[Seen], Valu
     return value
 
 
-def _certificate_ends(seen: Seen) -> Labelled:
-    tls = seen.subject.tls
-    ports = {("clients",): tls.client_port, ("peers",): tls.peer_port}
-    certificates = {link: port.certificate for link, port in ports.items() if port is not None}
-    if not certificates:
-        return {}
-    from kvraft.tls.description import ends_at  # a node with plaintext links starts without it
+def _certificates(read: Callable[[Certificate], datetime]) -> Callable[[Seen], Labelled]:
+    """Reads a timestamp from the certificate of each port that uses TLS."""
 
-    return {link: ends_at(certificate).timestamp() for link, certificate in certificates.items()}
+    def value(seen: Seen) -> Labelled:
+        found: dict[tuple[str, ...], Value] = {}
+        for link, port in seen.subject.tls.ports():
+            from kvraft.tls.validation import certificates_in
+
+            for leaf in certificates_in(port.certificate)[:1]:
+                found[link,] = read(leaf).timestamp()
+        return found
+
+    return value
 
 
 GAUGE, COUNTER, HISTOGRAM = Kind
@@ -341,7 +349,14 @@ METRICS: tuple[Metric[Seen], ...] = (
         GAUGE,
         "kvraft_certificate_end_timestamp_seconds",
         "When the certificate of a port ends, if it has one.",
-        _certificate_ends,
+        _certificates(lambda leaf: leaf.not_valid_after_utc),
+        ("link",),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_certificate_start_timestamp_seconds",
+        "Start of the validity period of the port's TLS certificate, in Unix time.",
+        _certificates(lambda leaf: leaf.not_valid_before_utc),
         ("link",),
     ),
 )

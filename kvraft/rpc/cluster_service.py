@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 
 import grpc
 from google.protobuf.message import Message
@@ -48,11 +49,13 @@ class ClusterServicer:
         log: LogStorage,
         *,
         address_book: AddressBook,
+        serve_flags: Sequence[str] = (),
         reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         self._node = node
         self._headers = headers
         self._log = log
+        self._serve_flags = serve_flags
         self._address_book = address_book
         self._reader_timeout_s = reader_timeout_s
         self._started_s = time.monotonic()
@@ -113,7 +116,10 @@ class ClusterServicer:
             peer_address=member.peer_address,
         )
         return cluster_pb2.AddMemberResponse(
-            header=self._header(), member=member_of(member), invitation=invitation.encode()
+            header=self._header(),
+            member=member_of(member),
+            invitation=invitation.encode(),
+            serve_flags=self._serve_flags,
         )
 
     async def UpdateMember(

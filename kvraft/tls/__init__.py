@@ -2,6 +2,7 @@
 
     files         the PEM files of one side of a link: checked, read, and read again when they change
     credentials   what gRPC makes of them, for a port and for who connects
+    validation    checks that predict whether handshakes with a certificate will succeed
     renewal       looks at them while they are in use
     node          the links of one node: its two ports, and the way to its peers
     peer_names    whether a peer's certificate is that of the member it speaks for

@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from kvraft import text_files
 from kvraft.tls.files import TlsError, TlsFiles
 
 AUTHORITY_LIFE = timedelta(days=3_650)
@@ -53,8 +54,9 @@ class _Certified:
         """Reads what `write` has written. Raises TlsError."""
         path = directory / f"{name}.pem"
         try:
-            certificate = x509.load_pem_x509_certificate(path.read_bytes())
-            key = serialization.load_pem_private_key((directory / f"{name}-key.pem").read_bytes(), None)
+            certificate = x509.load_pem_x509_certificate(text_files.read_pem(path))
+            key_pem = text_files.read_pem(directory / f"{name}-key.pem")
+            key = serialization.load_pem_private_key(key_pem, None)
         except (OSError, ValueError, TypeError) as error:
             raise TlsError(f"{path} is no authority that `kvraft certs init` has made: {error}") from None
         assert isinstance(key, ec.EllipticCurvePrivateKey)

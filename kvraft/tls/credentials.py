@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import grpc
 
-from kvraft.tls.files import Pem, TlsFiles, WatchedFiles
+from kvraft.tls.files import AS_CLIENT, AS_SERVER, Inspector, Pem, TlsFiles, WatchedFiles
 
 
 class PortCredentials:
     """The certificate that a port shows, and whom it lets in: with authorities, only who has a certificate of
     one of them. Connections that are there outlive a renewal; new ones get what is new."""
 
-    def __init__(self, files: TlsFiles) -> None:
+    def __init__(self, files: TlsFiles, inspect: Inspector = AS_SERVER) -> None:
         """Raises TlsError."""
-        self._watched = WatchedFiles(files)
+        self.watched = WatchedFiles(files, inspect)
         self._renewed: grpc.ServerCertificateConfiguration | None = None
         # The type of gRPC's stubs for what is called has no None, which its documentation allows.
         self.credentials = grpc.dynamic_ssl_server_credentials(
-            _configuration(self._watched.pem),
+            _configuration(self.watched.pem),
             self._take_renewed,  # type: ignore[arg-type]
             require_client_authentication=files.ca_file is not None,
         )
@@ -25,15 +25,15 @@ class PortCredentials:
     @property
     def certificate(self) -> bytes:
         """Returns what the port shows, in PEM."""
-        assert self._watched.pem.certificate is not None, "a port has one"
-        return self._watched.pem.certificate
+        assert self.watched.pem.certificate is not None, "a port has one"
+        return self.watched.pem.certificate
 
     def renew(self) -> bool:
         """Looks at the files, and returns whether they hold something new. Raises TlsError, and then goes on
         with what there was."""
-        if not self._watched.renew():
+        if not self.watched.renew():
             return False
-        self._renewed = _configuration(self._watched.pem)
+        self._renewed = _configuration(self.watched.pem)
         return True
 
     def _take_renewed(self) -> grpc.ServerCertificateConfiguration | None:
@@ -53,16 +53,16 @@ class CallerCredentials:
     """What who connects shows and trusts. A channel keeps the credentials that it was made with: once `renew`
     has found others, new channels have them."""
 
-    def __init__(self, files: TlsFiles) -> None:
+    def __init__(self, files: TlsFiles, inspect: Inspector = AS_CLIENT) -> None:
         """Raises TlsError."""
-        self._watched = WatchedFiles(files)
-        self.current = _channel_credentials(self._watched.pem)
+        self.watched = WatchedFiles(files, inspect)
+        self.current = _channel_credentials(self.watched.pem)
 
     def renew(self) -> bool:
         """See `PortCredentials.renew`."""
-        if not self._watched.renew():
+        if not self.watched.renew():
             return False
-        self.current = _channel_credentials(self._watched.pem)
+        self.current = _channel_credentials(self.watched.pem)
         return True
 
 

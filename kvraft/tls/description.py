@@ -1,4 +1,4 @@
-"""What a certificate says, for people and for the warning before it ends."""
+"""What a certificate says, for `kvraft certs show`."""
 
 from __future__ import annotations
 
@@ -8,23 +8,14 @@ from pathlib import Path
 
 from cryptography import x509
 
+from kvraft import text_files
 from kvraft.tls.files import TlsError
-
-
-def ends_at(pem: bytes) -> datetime:
-    """Returns until when the first certificate is valid. Raises ValueError."""
-    return x509.load_pem_x509_certificate(pem).not_valid_after_utc
-
-
-def days_left(pem: bytes) -> float:
-    """Returns how long the first certificate is still valid; negative: it has ended. Raises ValueError."""
-    return (ends_at(pem) - datetime.now(UTC)).total_seconds() / 86_400
 
 
 def describe(file: Path) -> Iterator[str]:
     """Yields a line for each thing that matters of each certificate in a file. Raises TlsError."""
     try:
-        certificates = x509.load_pem_x509_certificates(file.read_bytes())
+        certificates = x509.load_pem_x509_certificates(text_files.read_pem(file))
     except (OSError, ValueError) as error:
         raise TlsError(f"{file} holds no certificate: {error}") from None
     for certificate in certificates:

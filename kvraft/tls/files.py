@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import stat
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+from kvraft import text_files
 
 
 class TlsError(ValueError):
@@ -52,37 +57,95 @@ class Pem:
     key: bytes | None
     authorities: bytes | None
 
+    @contextmanager
+    def as_files(self) -> Iterator[TlsFiles]:
+        """Provides the contents as private temporary files, for libraries that accept only paths. On Linux
+        they stay in memory, which needs no writable file system and leaves no key behind after a crash."""
+        with ExitStack() as stack:
+            cert_file, key_file, ca_file = (
+                None if data is None else stack.enter_context(_temporary_file(data))
+                for data in (self.certificate, self.key, self.authorities)
+            )
+            yield TlsFiles(cert_file=cert_file, key_file=key_file, ca_file=ca_file)
+
+
+@contextmanager
+def _temporary_file(data: bytes) -> Iterator[Path]:
+    if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
+        with open(os.memfd_create("pem"), "wb") as file:
+            file.write(data)
+            file.flush()
+            yield Path(f"/proc/self/fd/{file.fileno()}")
+    else:
+        from tempfile import TemporaryDirectory
+
+        with TemporaryDirectory() as directory:
+            path = Path(directory, "pem")
+            path.write_bytes(data)
+            yield path
+
+
+Inspector = Callable[[Pem], Iterable[tuple[str, str]]]
+"""Returns the name and the message of each check that well-formed files fail."""
+
+
+def valid_for(usage: str) -> Inspector:
+    """Returns an inspector of the validity period and one extended key usage."""
+
+    def inspect(pem: Pem) -> Iterable[tuple[str, str]]:
+        from kvraft.tls import validation
+
+        return validation.usage_defects(validation.chain_of(pem.certificate), (usage,))
+
+    return inspect
+
+
+AS_SERVER, AS_CLIENT = valid_for("serverAuth"), valid_for("clientAuth")
+
 
 class WatchedFiles:
-    """Files that are renewed while they are in use. A certificate that cannot be used is never taken: what
-    was there before it stays."""
+    """Files that are renewed while in use. A renewal is rejected if it is malformed, or fails a check that
+    the files in use pass."""
 
-    def __init__(self, files: TlsFiles) -> None:
+    def __init__(self, files: TlsFiles, inspect: Inspector = AS_SERVER) -> None:
         """Reads them. Raises TlsError."""
-        self._files = files
+        self.files = files
+        self._inspect = inspect
         self._seen = self._signature()
         self.pem = self._read()
+        self.rejection = ""
+        """Why the files on disk are not in use; empty if they are."""
+
+    def defects(self) -> dict[str, str]:
+        """Returns the messages of the checks that the files in use fail, by name."""
+        return dict(self._inspect(self.pem))
 
     def renew(self) -> bool:
-        """Reads the files again if they have changed, and returns whether they hold something else. Raises
-        TlsError once for each change that cannot be used."""
+        """Reloads changed files and returns whether their contents are new. Raises TlsError once per cause.
+        Rejected files are retried on every call: a certificate may become valid later."""
+        before = self.pem
         try:
             signature = self._signature()
-        except TlsError:
-            if self._seen is None:
+            if signature != self._seen or self.rejection:
+                self.pem, self._seen = self._read_renewed(), signature
+        except TlsError as error:
+            if str(error) == self.rejection:
                 return False
-            self._seen = None
+            self.rejection = str(error)
             raise
-        if signature == self._seen:
-            return False
-        self._seen = signature
-        before, self.pem = self.pem, self._read()
+        self.rejection = ""
         return self.pem != before
 
-    def _signature(self) -> tuple[tuple[int, int, int], ...] | None:
+    def _read_renewed(self) -> Pem:
+        pem, tolerated = self._read(), self.defects()
+        if problems := [message for name, message in self._inspect(pem) if name not in tolerated]:
+            raise TlsError(f"{self.files.cert_file}: {'; '.join(problems)}")
+        return pem
+
+    def _signature(self) -> tuple[tuple[int, int, int], ...]:
         """Returns what changes with the files; also where a directory of links to them is exchanged."""
         found = []
-        for path in (self._files.cert_file, self._files.key_file, self._files.ca_file):
+        for path in (self.files.cert_file, self.files.key_file, self.files.ca_file):
             if path is not None:
                 try:
                     status = path.stat()
@@ -94,15 +157,25 @@ class WatchedFiles:
     def _read(self) -> Pem:
         import ssl  # a client without certificates starts without it
 
-        cert_file, key_file, ca_file = self._files.cert_file, self._files.key_file, self._files.ca_file
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        what = f"{cert_file} and {key_file} are no certificate and the key of it"
+        cert_file, key_file, ca_file = self.files.cert_file, self.files.key_file, self.files.ca_file
+        what = "a PEM file cannot be read"
         try:
-            if cert_file is not None:
-                context.load_cert_chain(cert_file, key_file, password="")
-            if ca_file is not None:
-                what = f"{ca_file} holds no certificates of authorities"
-                context.load_verify_locations(ca_file)
+            pem = Pem(_read_pem(cert_file), _read_pem(key_file), _read_pem(ca_file))
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            with pem.as_files() as normalized:
+                if normalized.cert_file is not None:
+                    what = f"{cert_file} and {key_file} are no certificate and the key of it"
+                    context.load_cert_chain(normalized.cert_file, normalized.key_file, password="")
+                if normalized.ca_file is not None:
+                    what = f"{ca_file} holds no certificates of authorities"
+                    context.load_verify_locations(normalized.ca_file)
         except OSError as error:
             raise TlsError(f"{what}: {getattr(error, 'reason', None) or error.strerror}") from None
-        return Pem(*(None if path is None else path.read_bytes() for path in (cert_file, key_file, ca_file)))
+        return pem
+
+
+def _read_pem(path: Path | None) -> bytes | None:
+    try:
+        return None if path is None else text_files.read_pem(path)
+    except OSError as error:
+        raise TlsError(f"{path} cannot be read: {error.strerror}") from None

@@ -32,6 +32,7 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_MEMBER_DOWN: _ClassVar[AlarmKind]
     ALARM_KIND_NO_LEADER: _ClassVar[AlarmKind]
     ALARM_KIND_CERTIFICATE_EXPIRING: _ClassVar[AlarmKind]
+    ALARM_KIND_TLS_MISCONFIGURED: _ClassVar[AlarmKind]
 ROLE_UNSPECIFIED: Role
 ROLE_FOLLOWER: Role
 ROLE_PRE_CANDIDATE: Role
@@ -46,6 +47,7 @@ ALARM_KIND_SPACE_LOW: AlarmKind
 ALARM_KIND_MEMBER_DOWN: AlarmKind
 ALARM_KIND_NO_LEADER: AlarmKind
 ALARM_KIND_CERTIFICATE_EXPIRING: AlarmKind
+ALARM_KIND_TLS_MISCONFIGURED: AlarmKind
 
 class HashLogRequest(_message.Message):
     __slots__ = ("first_index", "last_index")
@@ -99,14 +101,16 @@ class AddMemberRequest(_message.Message):
     def __init__(self, client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., standby: _Optional[bool] = ...) -> None: ...
 
 class AddMemberResponse(_message.Message):
-    __slots__ = ("header", "member", "invitation")
+    __slots__ = ("header", "member", "invitation", "serve_flags")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     INVITATION_FIELD_NUMBER: _ClassVar[int]
+    SERVE_FLAGS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     member: Member
     invitation: str
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., member: _Optional[_Union[Member, _Mapping]] = ..., invitation: _Optional[str] = ...) -> None: ...
+    serve_flags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., member: _Optional[_Union[Member, _Mapping]] = ..., invitation: _Optional[str] = ..., serve_flags: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class UpdateMemberRequest(_message.Message):
     __slots__ = ("member_id", "client_address", "peer_address", "labels", "set_labels")

@@ -11,7 +11,6 @@ import signal
 import subprocess
 import urllib.request
 from collections.abc import Iterator
-from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -20,6 +19,7 @@ from kvraft import exit_codes
 from kvraft.client import ResourceExhausted
 from kvraft.ports import free_ports
 from kvraft.tls.authority import Authorities
+from tests.certificates import Issued, issue
 from tests.cluster.harness import Cluster, Load, eventually
 from tests.cluster.offline import put_offline
 
@@ -132,7 +132,8 @@ def test_what_happens_is_told(tmp_path: Path) -> None:
                     await tells("KvraftDiskSlow")
                 await again(first)
 
-                authorities.certify_node(first, ["127.0.0.1"], timedelta(days=1))
+                aging = issue(Issued.read(tmp_path / "certs", "peer-ca"), hours=(-23, 1))
+                aging.write(tmp_path / "certs" / f"node{first}", "peer")
                 await tells("KvraftCertificateEnds")
 
                 file.write_text("state_quota_bytes = 1")

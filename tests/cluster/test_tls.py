@@ -13,6 +13,7 @@ from kvraft.client import Client, SyncClient, TlsFiles, Unavailable
 from kvraft.testing import LocalCluster
 from kvraft.tls.authority import Authorities
 from kvraft.tls.local import HOSTS
+from tests.certificates import SERVER, Issued, issue
 from tests.cluster.harness import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow
@@ -111,10 +112,35 @@ def test_all_authorities_and_certificates_change_under_load(cluster: LocalCluste
     asyncio.run(story())
 
 
+def test_a_bad_renewal_on_all_nodes_is_rejected_and_elections_still_work(cluster: LocalCluster) -> None:
+    directory = certificates(cluster)
+    for node_id in cluster.node_ids:
+        issue(Issued.read(directory, "peer-ca"), usages=[SERVER]).write(directory / f"node{node_id}", "peer")
+
+    async def story() -> None:
+        async with Client(cluster.endpoints, tls=cluster.tls, timeout_s=PATIENCE_S) as client:
+
+            async def alarms_are(count: int) -> bool:
+                return sum("clientAuth" in each.message for each in await client.cluster.alarms()) == count
+
+            await eventually(partial(alarms_are, 3), "every node reports the rejected renewal")
+            await client.cluster.transfer_leadership()
+            await client.kv.put(b"still", b"serving")
+            for node_id in cluster.node_ids:
+                Authorities(directory).certify_node(node_id, HOSTS)
+            await eventually(partial(alarms_are, 0), "the alarms clear")
+
+    asyncio.run(story())
+
+
 def test_a_member_that_shows_the_certificate_of_another_host_is_refused(cluster: LocalCluster) -> None:
     authorities = Authorities(certificates(cluster))
     others = [node_id for node_id in cluster.node_ids if node_id != 3]
-    authorities.certify_node(3, ["10.9.9.9"])
+    cluster.kill(3)  # a running node would reject the certificate itself
+    issue(Issued.read(certificates(cluster), "peer-ca"), host="10.9.9.9").write(
+        certificates(cluster) / "node3", "peer"
+    )
+    cluster.start(3)
 
     async def is_refused() -> bool:
         return any("its certificate does not name" in cluster.log(each) for each in others)

@@ -37,7 +37,7 @@ class Asked:
             leader_id=OTHER,
             leads=False,
         )
-        self.certificates: dict[str, int] = {}
+        self.certificates: dict[cluster_pb2.AlarmKind, str] = {}
         self._alarms = Alarms(self.replica, self.certificates)  # type: ignore[arg-type]
 
     def lead(self) -> None:
@@ -128,9 +128,9 @@ def test_a_node_whose_state_differs_says_so(node: Asked) -> None:
 
 
 def test_a_certificate_that_ends_soon_is_named(node: Asked) -> None:
-    node.certificates["peers"] = 3
+    node.certificates[cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING] = "peer.pem expires"
     (alarm,) = node.alarms()
     assert named([alarm]) == [("CERTIFICATE_EXPIRING", OWN)]
-    assert "shows to peers ends in 3 days" in alarm.message
+    assert "node 1: peer.pem expires; replace" in alarm.message
     node.certificates.clear()
     assert node.alarms() == []

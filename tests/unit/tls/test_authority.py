@@ -12,7 +12,7 @@ from kvraft import exit_codes
 from kvraft.commands import main
 from kvraft.config import load_config
 from kvraft.tls.authority import Authorities
-from kvraft.tls.description import days_left, describe
+from kvraft.tls.description import describe
 from kvraft.tls.files import TlsError
 from kvraft.tls.peer_names import ALTERNATIVE_NAMES, is_of
 
@@ -28,7 +28,6 @@ def test_a_certificate_says_whose_it_is_and_how_long(tmp_path: Path) -> None:
     lines = "\n".join(describe(node / "peer.pem"))
     for part in ("CN=node 3", "CN=kvraft chat peers", "node3, ::1", "serverAuth, clientAuth", "29 days left"):
         assert part in lines
-    assert days_left((node / "peer.pem").read_bytes()) == pytest.approx(30, abs=0.01)
 
 
 def test_what_the_command_prints_is_a_configuration(tmp_path: Path) -> None:

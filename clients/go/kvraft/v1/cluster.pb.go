@@ -109,8 +109,11 @@ const (
 	AlarmKind_ALARM_KIND_MEMBER_DOWN AlarmKind = 6
 	// This member knows no leader.
 	AlarmKind_ALARM_KIND_NO_LEADER AlarmKind = 7
-	// A certificate of this member ends within two weeks.
+	// A certificate of this member is in the last 20% of its lifetime and expires within 14 days.
 	AlarmKind_ALARM_KIND_CERTIFICATE_EXPIRING AlarmKind = 8
+	// This member rejected a certificate renewal, uses a certificate that fails validation, or trusts
+	// the same CA for clients and peers.
+	AlarmKind_ALARM_KIND_TLS_MISCONFIGURED AlarmKind = 9
 )
 
 // Enum value maps for AlarmKind.
@@ -125,6 +128,7 @@ var (
 		6: "ALARM_KIND_MEMBER_DOWN",
 		7: "ALARM_KIND_NO_LEADER",
 		8: "ALARM_KIND_CERTIFICATE_EXPIRING",
+		9: "ALARM_KIND_TLS_MISCONFIGURED",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":          0,
@@ -136,6 +140,7 @@ var (
 		"ALARM_KIND_MEMBER_DOWN":          6,
 		"ALARM_KIND_NO_LEADER":            7,
 		"ALARM_KIND_CERTIFICATE_EXPIRING": 8,
+		"ALARM_KIND_TLS_MISCONFIGURED":    9,
 	}
 )
 
@@ -470,7 +475,10 @@ type AddMemberResponse struct {
 	// The new member.
 	Member *Member `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
 	// What to start it with: `kvraft serve --join`. Good for one data directory.
-	Invitation    string `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
+	Invitation string `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
+	// Further flags of `kvraft serve` that the new node needs: the TLS settings of the responding
+	// node, or `--insecure`. Install the new node's own certificates at these paths.
+	ServeFlags    []string `protobuf:"bytes,4,rep,name=serve_flags,json=serveFlags,proto3" json:"serve_flags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -524,6 +532,13 @@ func (x *AddMemberResponse) GetInvitation() string {
 		return x.Invitation
 	}
 	return ""
+}
+
+func (x *AddMemberResponse) GetServeFlags() []string {
+	if x != nil {
+		return x.ServeFlags
+	}
+	return nil
 }
 
 // Request of UpdateMember.
@@ -1772,13 +1787,15 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\astandby\x18\x04 \x01(\bR\astandby\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb2\x01\n" +
 	"\x11AddMemberResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06member\x18\x02 \x01(\v2\x11.kvraft.v1.MemberR\x06member\x12\x1e\n" +
 	"\n" +
 	"invitation\x18\x03 \x01(\tR\n" +
-	"invitation\"\x9a\x02\n" +
+	"invitation\x12\x1f\n" +
+	"\vserve_flags\x18\x04 \x03(\tR\n" +
+	"serveFlags\"\x9a\x02\n" +
 	"\x13UpdateMemberRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
@@ -1881,7 +1898,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rROLE_FOLLOWER\x10\x01\x12\x16\n" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x04*\x86\x02\n" +
+	"\vROLE_LEADER\x10\x04*\xa8\x02\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ALARM_KIND_NO_SPACE\x10\x01\x12\x17\n" +
@@ -1891,7 +1908,8 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x14ALARM_KIND_SPACE_LOW\x10\x05\x12\x1a\n" +
 	"\x16ALARM_KIND_MEMBER_DOWN\x10\x06\x12\x18\n" +
 	"\x14ALARM_KIND_NO_LEADER\x10\a\x12#\n" +
-	"\x1fALARM_KIND_CERTIFICATE_EXPIRING\x10\b2\x8e\b\n" +
+	"\x1fALARM_KIND_CERTIFICATE_EXPIRING\x10\b\x12 \n" +
+	"\x1cALARM_KIND_TLS_MISCONFIGURED\x10\t2\x8e\b\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +

@@ -1,0 +1,35 @@
+"""A missing or partly installed tracing extra is a configuration error."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from kvraft.config import load_config
+from kvraft.config_values import ConfigError
+
+FLAGS = {
+    "node_id": "1",
+    "cluster_name": "chat",
+    "data_dir": "data",
+    "initial_members": "1=127.0.0.1:1,127.0.0.1:2",
+    "tracing_endpoint": "http://127.0.0.1:3",
+}
+
+
+@pytest.mark.parametrize(
+    ("module", "package"),
+    [
+        ("opentelemetry", "opentelemetry-sdk"),
+        ("opentelemetry.sdk", "opentelemetry-sdk"),
+        ("opentelemetry.exporter.otlp.proto.http", "opentelemetry-exporter-otlp-proto-http"),
+    ],
+)
+def test_the_missing_package_is_named(module: str, package: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    load_config(file=None, environment={}, flags=FLAGS)
+    for name in [name for name in sys.modules if name.startswith(f"{module}.")]:
+        monkeypatch.delitem(sys.modules, name)
+    monkeypatch.setitem(sys.modules, module, None)
+    with pytest.raises(ConfigError, match=rf"needs {package}: .*\[tracing\]"):
+        load_config(file=None, environment={}, flags=FLAGS)
