@@ -22,6 +22,10 @@ MACHINE = b"\x00machine"
 """The row of revision and clock."""
 ERASED_ANSWERS = b"\x00erased answers"
 """The row of how far answers about users were taken out."""
+SEQUENCE_FLOOR = b"\x00sequence floor"
+"""The row of the number above which new queues start; present only after a restore."""
+LAST_SEQUENCES = (b"\x00last sequence ", b"\x00last sequence!")
+"""The rows of the last sequence numbers of deleted queues."""
 _SWEEP = b"\x00sweep "
 
 KV = b"\x01"
@@ -40,6 +44,12 @@ _TWO = struct.Struct(">QQ")
 def sweep_key(name: str) -> bytes:
     """Returns the row that tells where a walk over many rows goes on."""
     return _SWEEP + name.encode()
+
+
+def last_sequence_key(queue_key: bytes) -> bytes:
+    """Returns the row of a deleted queue's last sequence number. It outlives an erasure, so it holds no
+    ID."""
+    return LAST_SEQUENCES[0] + blake2b(queue_key, digest_size=16).digest()
 
 
 def kv_key(key: bytes) -> bytes:

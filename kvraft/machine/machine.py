@@ -15,6 +15,7 @@ import struct
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from functools import partial
+from typing import TypeVar
 
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -55,6 +56,8 @@ TIME_MS_MAX = 253_402_300_799_999
 # format version, revision, clock
 _MEMORY = struct.Struct(">BQQ")
 _MEMORY_VERSION = 1
+
+ResultT = TypeVar("ResultT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,7 +256,7 @@ class Machine:
                 changed = not isinstance(result, Failed)
                 space.work += users.work
             case "expire":
-                result, changed = DoneResult(), self._expire(space, command.expire, term)
+                return self._execute_expire(space, command.expire, term)
             case "list":
                 result = Failed(Reason.INVALID_ARGUMENT)  # inside of another one
             case None if not len(UnknownFieldSet(command)):
@@ -263,29 +266,46 @@ class Machine:
         return self._finish(space, result, changed=changed)
 
     def _execute_in_steps(
-        self, users: UserSpace, steps: Generator[int, None, UserDataResult | Failed]
+        self, users: UserSpace, steps: Generator[int, None, Result]
     ) -> Generator[None, None, Answer]:
+        result = yield from self._run_steps(users, steps)
+        return (yield from self._finish_steps(users.space, result, changed=users.changed))
+
+    def _execute_expire(
+        self, space: KvSpace, command: command_pb2.ExpireCommand, term: int
+    ) -> Generator[None, None, Answer]:
+        users = UserSpace(space, self.clock_ms, self.touched, self._level)
+        changed = yield from self._run_steps(users, self._expire(users, command, term))
+        return (yield from self._finish_steps(space, DoneResult(), changed=changed))
+
+    def _run_steps(
+        self, users: UserSpace, steps: Generator[int, None, ResultT]
+    ) -> Generator[None, None, ResultT]:
         """A command that is more work than is allowed now pauses, as often as it has to. Nothing of it is
         seen before it is over, nor does anything else happen meanwhile."""
         charged = 0
-        result: UserDataResult | Failed | None = None
-        while result is None:
+        while True:
             try:
-                ahead = next(steps)
+                work = next(steps)
             except StopIteration as end:
-                result = end.value
-                continue
+                users.space.work += users.work - charged
+                result: ResultT = end.value
+                return result
             if self.is_amid_command:
                 self._spend(users.work - charged)
+                self.allowance -= work
                 charged = users.work
                 if self.allowance <= 0:
                     yield None
-            elif ahead > self.allowance and not users.changed:
+            elif work > self.allowance and not users.changed:
                 self.is_amid_command = True
                 yield from self._pause()
                 users.touched = self.touched
-        users.space.work += users.work - charged
-        answer = self._finish(users.space, result, changed=users.changed)
+
+    def _finish_steps(
+        self, space: KvSpace, result: Result, *, changed: bool
+    ) -> Generator[None, None, Answer]:
+        answer = self._finish(space, result, changed=changed)
         if self.is_amid_command:
             self.is_amid_command = False
             yield from self._pause()
@@ -305,18 +325,21 @@ class Machine:
                 self.changes.append((space.revision, space.changes))
         return Answer(self.revision, result)
 
-    def _expire(self, space: KvSpace, command: command_pb2.ExpireCommand, term: int) -> bool:
+    def _expire(
+        self, users: UserSpace, command: command_pb2.ExpireCommand, term: int
+    ) -> Generator[int, None, bool]:
         if command.term != term:
             return False
-        users = UserSpace(space, self.clock_ms, self.touched, self._level)
+        if command.user_data:
+            yield due.work_ahead(users)
         ended = lease_commands.expire(users, command.lease_ids)
         forgotten, work = self._clients.forget_idle(command.client_ids, self.clock_ms)
         if command.user_data:
-            due.do(users)
+            yield from due.do(users)
             work += keyed_answers.forget(self._state, self.clock_ms)
         if command.answers_before:
             work += erased_answers.erase(self._state, self._clients, command.answers_before)
-        space.work += work + users.work
+        users.space.work += work
         return ended or forgotten or users.changed
 
 

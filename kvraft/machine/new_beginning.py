@@ -4,11 +4,12 @@ Whoever remembers a revision of the old cluster may have seen a change that is n
 callers go on from is made to look old, and they begin anew where they would otherwise go on from something
 that never was:
 
-- The revision skips `SKIPPED_REVISIONS`. Watches from before are answered COMPACTED, since the history begins
-  behind them; reads that ask for at least a revision are not kept waiting.
-- Every device counts as registered now. The numbers of its queue begin anew for its receivers, who would
-  otherwise take new messages for such as they have had, and synchronising contacts is answered
-  RESYNC_REQUIRED.
+- The revision jumps above every number of the old cluster, and with it session epochs, lease IDs and client
+  IDs. Earlier watches end with COMPACTED; reads that ask for a minimum revision do not wait.
+- Queued messages keep their sequence numbers. Later ones, in every queue, are numbered above the new
+  revision, so an old cursor covers only messages that existed when it was issued.
+- Every device counts as registered now. Receivers stop waiting for the acknowledgements of lost messages,
+  and contact synchronisation returns RESYNC_REQUIRED.
 - One-time prekeys go: what is in here may have been taken since. Devices upload others.
 - Leases end, with their keys and sessions: whoever held one may have lost it to somebody else.
 - Registered clients are forgotten with their answers: a number may have been answered that is not in here.
@@ -22,20 +23,20 @@ from kvraft.machine import features, keys, lease_commands
 from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import keys as user_keys
-from kvraft.machine.users import prekeys
+from kvraft.machine.users import prekeys, sequences
+from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.machine.users.rows import find_user, users_after
 from kvraft.machine.users.space import Touched, UserSpace
 from kvraft.storage.interfaces import StateTransaction
 
-SKIPPED_REVISIONS = 1_000_000_000
-"""More than a cluster can have given to changes that its survivor has not heard of."""
 
-
-def begin_anew(state: StateTransaction) -> None:
-    """Makes a state the first one of another cluster."""
+def begin_anew(state: StateTransaction, revision: int, now_ms: int) -> None:
+    """Makes a state the first one of another cluster, which starts at `revision` and at the latest feature
+    level."""
     machine = Machine(state)
-    machine.skip_to(machine.revision + SKIPPED_REVISIONS)
-    users = UserSpace(KvSpace(state, machine.revision), machine.clock_ms, Touched(), features.LATEST)
+    machine.skip_to(revision)
+    users = UserSpace(KvSpace(state, revision), now_ms, Touched(), features.LATEST)
+    sequences.raise_floor(users, revision)
     lease_commands.end_all(users)
     for row_key, row in _clients(state):
         state.delete(row_key, row)
@@ -56,4 +57,13 @@ def _register_devices(space: UserSpace, user_id: str) -> None:
     for device in user.devices:
         device.create_revision = space.revision
         prekeys.forget_one_time(space, user_id, device.device_id)
+        _skip_sequences(space, user_keys.queue_key(user_id, device.device_id))
     space.put(user_keys.user_key(user_id), user.SerializeToString(deterministic=True), previous)
+
+
+def _skip_sequences(space: UserSpace, queue_key: bytes) -> None:
+    previous = space.get(queue_key)
+    if previous is not None:
+        row = QueueRow.decode(previous)
+        row.skip_through(space.revision)
+        space.put(queue_key, row.encode(), previous)

@@ -12,6 +12,11 @@ COMMAND_WORK_MAX = 20_000
 """Of one command on the key-value space: some 60 ms."""
 QUEUE_WORK = 8
 """Of a message for each queue that it is put into."""
+_QUEUE_WORK_MAX = 40
+"""The same with a collapse key and an expiry time, which update the indexes."""
+UNPAUSED_QUEUES_MAX = 250
+"""A command that changes more queues may pause. Pausing needs a read snapshot, which smaller ones are
+spared."""
 ENDLESS = 1 << 62
 """Never used up."""
 PAGE_BYTES = 4096
@@ -20,6 +25,11 @@ PAGE_BYTES = 4096
 
 class TooMuchWorkError(Exception):
     """A command would take more than `COMMAND_WORK_MAX`."""
+
+
+def ahead_for_queues(count: int) -> int:
+    """Returns the work that a command announces before it changes `count` queues; 0 if it need not pause."""
+    return 0 if count <= UNPAUSED_QUEUES_MAX else count * _QUEUE_WORK_MAX
 
 
 def of_row(row: bytes | None) -> int:

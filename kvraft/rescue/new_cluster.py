@@ -18,12 +18,13 @@ from pathlib import Path
 from kvraft import levels
 from kvraft.internal.v1 import command_pb2
 from kvraft.limits import NUMBER_MAX
-from kvraft.machine.machine import BATCH_VERSION, Machine
+from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.members import new_incarnation
 from kvraft.raft.configuration import Configuration, Member, NodeId
 from kvraft.raft.types import EntryKind, HardState, SnapshotMetadata, Standing, Term
 from kvraft.rescue.inspection import entries_after
+from kvraft.rescue.numbering import first_revision
 from kvraft.storage.chunks import chunks
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import DataDirectoryError
@@ -88,14 +89,16 @@ def begin_cluster(
     target: Path, generation: int, identity: Identity, term: Term, commands: Iterable[bytes] = ()
 ) -> int:
     """Makes a state that was copied into `target` the first one of another cluster, and the log that goes on
-    from it, durable; `commands` are applied first. Returns the revision. Raises StorageError."""
+    from it, durable; `commands` are applied first. Returns the revision. Raises DataDirectoryError,
+    StorageError."""
     with contextlib.closing(open_received(target / "state", generation)) as state:
-        begin_anew(state)
+        now_us = time.time_ns() // 1_000
+        begin_anew(state, first_revision(read_revision(state), now_us), now_us // 1_000)
         applied = state.applied
         machine = Machine(state)
         batch = command_pb2.CommandBatch(
             version=BATCH_VERSION,
-            time_ms=time.time_ns() // 1_000_000,  # by the clock that the cluster goes on with
+            time_ms=now_us // 1_000,  # by the clock that the cluster goes on with
             groups=[command_pb2.CommandGroup(commands=commands)],
         )
         for _ in machine.apply(batch.SerializeToString(), applied.term, identity.founders.level):

@@ -255,14 +255,16 @@ class ReceiveMessagesResponse(_message.Message):
 class ReceiveEvent(_message.Message):
     __slots__ = ("attachment_id", "attached", "delivery", "ack_confirmed", "queue_empty", "closed", "command_refused")
     class Attached(_message.Message):
-        __slots__ = ("ack_floor", "next_seq", "device_revision")
+        __slots__ = ("ack_floor", "next_seq", "device_revision", "skipped_through_seq")
         ACK_FLOOR_FIELD_NUMBER: _ClassVar[int]
         NEXT_SEQ_FIELD_NUMBER: _ClassVar[int]
         DEVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+        SKIPPED_THROUGH_SEQ_FIELD_NUMBER: _ClassVar[int]
         ack_floor: int
         next_seq: int
         device_revision: int
-        def __init__(self, ack_floor: _Optional[int] = ..., next_seq: _Optional[int] = ..., device_revision: _Optional[int] = ...) -> None: ...
+        skipped_through_seq: int
+        def __init__(self, ack_floor: _Optional[int] = ..., next_seq: _Optional[int] = ..., device_revision: _Optional[int] = ..., skipped_through_seq: _Optional[int] = ...) -> None: ...
     class AckConfirmed(_message.Message):
         __slots__ = ("ack_floor", "seqs")
         ACK_FLOOR_FIELD_NUMBER: _ClassVar[int]
@@ -384,7 +386,7 @@ class AcknowledgeMessagesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ..., ack_floor: _Optional[int] = ..., dead: _Optional[int] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("user_id", "device_id", "next_seq", "ack_floor", "live", "live_bytes", "acked", "expired", "collapsed", "dead", "purged", "scheduled", "dead_letters", "attempts")
+    __slots__ = ("user_id", "device_id", "next_seq", "ack_floor", "live", "live_bytes", "acked", "expired", "collapsed", "dead", "purged", "scheduled", "dead_letters", "attempts", "skipped")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     NEXT_SEQ_FIELD_NUMBER: _ClassVar[int]
@@ -399,6 +401,7 @@ class Queue(_message.Message):
     SCHEDULED_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     next_seq: int
@@ -413,7 +416,8 @@ class Queue(_message.Message):
     scheduled: int
     dead_letters: int
     attempts: int
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., next_seq: _Optional[int] = ..., ack_floor: _Optional[int] = ..., live: _Optional[int] = ..., live_bytes: _Optional[int] = ..., acked: _Optional[int] = ..., expired: _Optional[int] = ..., collapsed: _Optional[int] = ..., dead: _Optional[int] = ..., purged: _Optional[int] = ..., scheduled: _Optional[int] = ..., dead_letters: _Optional[int] = ..., attempts: _Optional[int] = ...) -> None: ...
+    skipped: int
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., next_seq: _Optional[int] = ..., ack_floor: _Optional[int] = ..., live: _Optional[int] = ..., live_bytes: _Optional[int] = ..., acked: _Optional[int] = ..., expired: _Optional[int] = ..., collapsed: _Optional[int] = ..., dead: _Optional[int] = ..., purged: _Optional[int] = ..., scheduled: _Optional[int] = ..., dead_letters: _Optional[int] = ..., attempts: _Optional[int] = ..., skipped: _Optional[int] = ...) -> None: ...
 
 class GetQueueRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "consistency", "min_revision")

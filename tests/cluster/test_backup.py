@@ -65,7 +65,9 @@ def test_all_that_was_acknowledged_comes_back_and_nobody_goes_on_from_what_never
             assert "Users erased again: 1" in text
             assert "Tokens ended: 1" in text
             async with new:
-                found = {kv.key: kv.value async for kv in client.kv.stream_range(KeyRange.prefix(b"load/"))}
+                found = {
+                    kv.key: kv.value async for kv in client.kv.stream_range(KeyRange.prefix(b"chat/load/"))
+                }
                 assert before.items() <= found.items()
                 assert (await client.kv.get(b"lost")).kv is None
                 assert (await client.kv.get(b"held")).kv is None, "its lease ended"

@@ -15,11 +15,17 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 _REFERENCES = struct.Struct(">I")
+_ID_MAX = (1 << 64) - 1
 
 
 def add(space: UserSpace, owner: str, message: message_pb2.Message, references: int) -> int:
     """Writes a body that so many entries refer to; its id."""
     body_id = space.new_body_id()
+    if body_id > _ID_MAX:
+        # The revisions of a restored cluster do not fit, and a truncated ID may be in use.
+        body_id = body_id % _ID_MAX + 1
+        while space.get(keys.body_references_key(keys.body_key(owner, body_id))) is not None:
+            body_id = body_id % _ID_MAX + 1
     body_key = keys.body_key(owner, body_id)
     space.put(body_key, message.SerializeToString(deterministic=True), None)
     space.put(keys.body_references_key(body_key), _REFERENCES.pack(references), None)

@@ -33,7 +33,7 @@ from kvraft.v1 import user_data_pb2
 
 def apply(
     space: UserSpace, command: user_data_pb2.UserDataCommand
-) -> SendResult | UserDataResult | Failed | Generator[int, None, UserDataResult | Failed]:
+) -> SendResult | UserDataResult | Failed | Generator[int, None, SendResult | UserDataResult | Failed]:
     """Does a command, or begins one that goes in steps (`functions.Steps`). Raises UnknownCommandError."""
     kind = command.WhichOneof("command")
     if kind is None and not len(UnknownFieldSet(command)):
@@ -53,8 +53,11 @@ def work_of(kind: str | None) -> int:
     return PLAIN_WORK if kind is None else WORK.get(kind, PLAIN_WORK)
 
 
-def _in_steps(space: UserSpace, kind: str, steps: Steps) -> Generator[int, None, UserDataResult | Failed]:
-    return _result(space, kind, (yield from steps))
+def _in_steps(
+    space: UserSpace, kind: str, steps: Steps
+) -> Generator[int, None, SendResult | UserDataResult | Failed]:
+    response = yield from steps
+    return response if isinstance(response, SendResult) else _result(space, kind, response)
 
 
 def _result(space: UserSpace, kind: str, response: Message | Failed) -> UserDataResult | Failed:

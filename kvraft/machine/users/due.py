@@ -11,8 +11,10 @@ the index may name a time at which nothing happens.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 
+from kvraft.machine import work
 from kvraft.machine.users import due_index, keys, queues, sent
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
@@ -23,6 +25,8 @@ MESSAGES_AT_ONCE_MAX = 2_000
 """Messages that expire, are queued or are looked at in one command, queues counting as one each."""
 SENT_AT_ONCE_MAX = 10_000
 """Rows of the memory for duplicates that are deleted in one command."""
+_SCAN_WORK = 30
+"""The cost of the range scans for one queue."""
 
 
 def exists(state: StateReader, clock_ms: int) -> bool:
@@ -31,13 +35,20 @@ def exists(state: StateReader, clock_ms: int) -> bool:
     return first is not None or sent.has_forgettable(state, clock_ms)
 
 
-def do(space: UserSpace) -> None:
-    """Does what is due, up to a bounded amount of work."""
+def work_ahead(space: UserSpace) -> int:
+    """Returns the work to announce before `do` (`functions.Steps`)."""
+    found = islice(due_index.until(space.state, space.clock_ms), work.UNPAUSED_QUEUES_MAX + 1)
+    return work.ahead_for_queues(sum(1 for _ in found))
+
+
+def do(space: UserSpace) -> Iterator[int]:
+    """Does what is due, up to a bounded amount of work, in steps of one queue."""
     budget = MESSAGES_AT_ONCE_MAX
     for user_id, device_id in list(islice(due_index.until(space.state, space.clock_ms), budget)):
         if budget <= 0:
             break
         budget -= 1 + _do(space, OpenQueue(space, user_id, device_id), budget)
+        yield _SCAN_WORK
     sent.forget(space, SENT_AT_ONCE_MAX)
 
 

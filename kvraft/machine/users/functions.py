@@ -11,9 +11,10 @@ from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.space import UserSpace
 
-Steps = Generator[int, None, Message | Failed]
+Steps = Generator[int, None, Message | SendResult | Failed]
 """Of a command that may be more work than a node does between two heartbeats. It yields where it may pause:
 for the first time before it changes anything, with how much work is ahead, rather too much than too little.
+A later yield gives work just done that `UserSpace.work` does not count; it only decides when to pause.
 """
 Function = Callable[[UserSpace, Any], Message | SendResult | Failed | Steps]
 FunctionT = TypeVar("FunctionT", bound=Function)

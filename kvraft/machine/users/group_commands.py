@@ -27,16 +27,16 @@ def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> group_pb2
     group_id = request.group.group_id
     if groups.find(space.state, group_id) is not None:
         return Failed(Reason.GROUP_EXISTS)
-    refused = letters.joined(space, group_id, (request.owner_id, *request.member_ids))
-    if refused is not None:
-        return refused
+    joined = letters.joined(space, group_id, (request.owner_id, *request.member_ids), request.owner_id)
+    if isinstance(joined, Failed):
+        return joined
     _add(space, group_id, (request.owner_id,), OWNER)
-    _add(space, group_id, request.member_ids, MEMBER)
+    _add(space, group_id, joined[1:], MEMBER)
     group = group_pb2.Group(
         group_id=group_id,
         title=request.group.title,
         data=request.group.data,
-        member_count=1 + len(request.member_ids),
+        member_count=len(joined),
     )
     group.create_time.FromMilliseconds(space.clock_ms)
     groups.put(space, group)
@@ -86,14 +86,14 @@ def add_members(
     new = [each for each in request.user_ids if groups.member(space.state, request.group_id, each) is None]
     if group.member_count + len(new) > MEMBERS_MAX:
         return Failed(Reason.GROUP_FULL)
-    refused = letters.joined(space, request.group_id, new)
-    if refused is not None:
-        return refused
-    if new:
-        _add(space, request.group_id, new, MEMBER)
-        group.member_count += len(new)
+    joined = letters.joined(space, request.group_id, new, request.actor_id)
+    if isinstance(joined, Failed):
+        return joined
+    if joined:
+        _add(space, request.group_id, joined, MEMBER)
+        group.member_count += len(joined)
         groups.put(space, group)
-    return group_pb2.AddGroupMembersResponse(added=len(new), group=group)
+    return group_pb2.AddGroupMembersResponse(added=len(joined), group=group)
 
 
 @does("remove_group_members", work=MEMBERS_MAX)

@@ -12,18 +12,22 @@ can tell what became of it. If an owner lay in another Raft group, this is where
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Generator, Iterable, Sequence
 
 from kvraft.limits import GROUPS_MAX
+from kvraft.machine import features, work
 from kvraft.machine.results import Failed
-from kvraft.machine.users import bodies, groups, keys
+from kvraft.machine.users import blocks, bodies, groups, keys
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
-from kvraft.machine.users.recipients import recipients
+from kvraft.machine.users.recipients import Recipient, recipients
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
 from kvraft.reasons import Reason
 from kvraft.v1 import group_pb2, message_pb2
+
+BATCH_SIZE = 32
+"""Members or queues that a group message handles between two chances to pause."""
 
 _JOINED = struct.Struct(">Q")
 """The row of a user that finds a membership: its revision."""
@@ -38,49 +42,77 @@ have room, but belong to users who do not want it."""
 
 
 def address(space: UserSpace, message: message_pb2.Message, size_bytes: int) -> Addressed | Failed:
-    """Opens the queues of all recipients, for a message of this size."""
+    """Opens the queues of the user to whom a message of this size is sent."""
+    to = recipients(space.state, message)
+    return to if isinstance(to, Failed) else _open(space, to[0], size_bytes)
+
+
+def address_group(
+    space: UserSpace, message: message_pb2.Message, size_bytes: int
+) -> Generator[int, None, Addressed | Failed]:
+    """Opens the queues of a group's members, in steps (`functions.Steps`)."""
     to = recipients(space.state, message)
     if isinstance(to, Failed):
         return to
+    yield work.ahead_for_queues(sum(len(device_ids) for _, device_ids, _ in to))
     accepting: list[OpenQueue] = []
     full: list[OpenQueue] = []
     blocking = 0
-    for user_id, device_ids, is_blocking in to:
-        for device_id in device_ids:
-            queue = OpenQueue(space, user_id, device_id)
-            if not queue.has_room(size_bytes):
-                full.append(queue)
-            elif is_blocking:
-                blocking += 1
-            else:
-                accepting.append(queue)
-    if message.group_id:
-        space.looked_at += 2 * len(to) + len(accepting) + len(full) + blocking
+    for first in range(0, len(to), BATCH_SIZE):
+        for member in to[first : first + BATCH_SIZE]:
+            opened = _open(space, member, size_bytes)
+            accepting += opened[0]
+            full += opened[1]
+            blocking += opened[2]
+            space.looked_at += 2 + len(member[1])
+        yield 0
     return accepting, full, blocking
 
 
-def enqueue(
+def _open(space: UserSpace, recipient: Recipient, size_bytes: int) -> Addressed:
+    user_id, device_ids, is_blocking = recipient
+    accepting: list[OpenQueue] = []
+    full: list[OpenQueue] = []
+    blocking = 0
+    for device_id in device_ids:
+        queue = OpenQueue(space, user_id, device_id)
+        if not queue.has_room(size_bytes):
+            full.append(queue)
+        elif is_blocking:
+            blocking += 1
+        else:
+            accepting.append(queue)
+    return accepting, full, blocking
+
+
+def new_entry(
     space: UserSpace,
     message: message_pb2.Message,
-    into: Sequence[OpenQueue],
+    queue_count: int,
     *,
     size_bytes: int,
     expire_ms: int = 0,
     due_ms: int = 0,
     collapse_key: str = "",
-) -> list[int]:
-    """Puts a message into queues that have room, at least one, and closes them; its number in each, or 0 if
-    it waits until `due_ms`. `expire_ms` 0: it lives the default time. The message is stored inside the entry
-    of a single queue, and once for several."""
+) -> EntryRow:
+    """Returns the entry of a message that will be put into `queue_count` queues, at least one. `expire_ms` 0:
+    it lives the default time. The message is stored inside the entry of a single queue, and once for
+    several."""
     entry = EntryRow(size_bytes, space.revision, space.clock_ms, expire_ms, message.request_receipt)
     entry.collapse_key = collapse_key
     if not due_ms:
         give_life(entry, space.clock_ms)
-    if len(into) == 1:
+    if queue_count == 1:
         entry.message = message.SerializeToString(deterministic=True)
     else:
         entry.body_owner = message.user_id  # none of a message to a group: several users share it
-        entry.body_id = bodies.add(space, entry.body_owner, message, len(into))
+        entry.body_id = bodies.add(space, entry.body_owner, message, queue_count)
+    return entry
+
+
+def enqueue(entry: EntryRow, into: Sequence[OpenQueue], due_ms: int = 0) -> list[int]:
+    """Puts an entry into queues that have room, and closes them. Returns its sequence number in each, or 0 if
+    it waits until `due_ms`."""
     encoded = entry.encode()
     seqs = []
     for queue in into:
@@ -96,9 +128,11 @@ def enqueue(
 # --- memberships ----------------------------------------------------------------------------------
 
 
-def joined(space: UserSpace, group_id: str, user_ids: Iterable[str]) -> Failed | None:
+def joined(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: str) -> list[str] | Failed:
     """Tells users that they are in a group from now on: all of them or, if one does not exist or is in too
-    many, none."""
+    many, none. Returns those who joined: users who have blocked `actor_id` are left out, after the same
+    checks as the others, so that no error depends on a block."""
+    checks_blocks = bool(actor_id) and space.level >= features.BLOCKED_INVITATIONS
     users = {}
     for user_id in user_ids:
         found = find_user(space.state, user_id)
@@ -106,12 +140,18 @@ def joined(space: UserSpace, group_id: str, user_ids: Iterable[str]) -> Failed |
             return Failed(Reason.USER_NOT_FOUND, name=user_id)
         if found[0].groups >= GROUPS_MAX:
             return Failed(Reason.TOO_MANY_GROUPS, name=user_id)
+        if (
+            checks_blocks
+            and user_id != actor_id
+            and blocks.scope(space.state, user_id, found[0].blocked, actor_id) is not None
+        ):
+            continue
         users[user_id] = found
     for user_id, (user, previous) in users.items():
         user.groups += 1
         space.put(keys.user_key(user_id), user.SerializeToString(deterministic=True), previous)
         space.put(keys.user_group_key(user_id, group_id), _JOINED.pack(space.revision), None)
-    return None
+    return list(users)
 
 
 def left(space: UserSpace, group_id: str, member: group_pb2.GroupMember) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 
-from kvraft.machine.users import bodies, due_index, keys, queues
+from kvraft.machine.users import bodies, collapse_keys, due_index, keys, queues, sequences
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.space import UserSpace
 
@@ -41,7 +41,11 @@ class OpenQueue:
         self.device_id = device_id
         self.key = keys.queue_key(user_id, device_id)
         self._previous = space.state.get(self.key)
-        self.row = QueueRow() if self._previous is None else QueueRow.decode(self._previous)
+        self.row = (
+            sequences.new_queue(space.state, self.key)
+            if self._previous is None
+            else QueueRow.decode(self._previous)
+        )
         self._took = False
         """Whether the first message may be another than `ack_floor` says."""
 
@@ -60,7 +64,7 @@ class OpenQueue:
         row = self.row
         seq = row.next_seq
         if entry.collapse_key:
-            self._collapse(entry.collapse_key, seq)
+            self._collapse(entry, seq)
         self._space.put(keys.entry_key(self.key, seq), encoded, None)
         if entry.own_expiry:
             self._space.put(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW, None)
@@ -86,16 +90,11 @@ class OpenQueue:
         self.row.scheduled_bytes -= entry.size_bytes
         return entry
 
-    def _collapse(self, collapse_key: str, seq: int) -> None:
-        row_key = keys.collapse_row_key(self.key, collapse_key)
-        found = self._space.get(row_key)
-        if found is not None:
-            (older,) = _SEQ.unpack(found)
-            encoded = self._space.get(keys.entry_key(self.key, older))
-            assert encoded is not None, f"a collapse key names message {older}, which is not there"
+    def _collapse(self, entry: EntryRow, seq: int) -> None:
+        for older, encoded in collapse_keys.replaced(self._space, self.key, entry):
             self.release(self.take(older, encoded))
             self.row.collapsed += 1
-        self._space.put(row_key, _SEQ.pack(seq), None)
+        self._space.put(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq), None)
 
     def _look_at(self, due_ms: int) -> None:
         """Notes that something is due then."""
@@ -163,7 +162,8 @@ class OpenQueue:
         self.settle()
         row = self.row
         assert (
-            row.next_seq - 1 == row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged
+            row.next_seq - 1 - row.skipped
+            == row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged
         ), f"the numbers of a queue do not add up: {row}"
         self._space.put(self.key, row.encode(), self._previous)
         self._space.touched.queues[self.user_id, self.device_id] = None

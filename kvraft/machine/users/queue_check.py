@@ -59,7 +59,7 @@ class QueueCheck:
         for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters"):
             if getattr(row, what) != self._counts[what]:
                 self._counter(f"{what} is {getattr(row, what)}, and there are {self._counts[what]}")
-        given = row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged
+        given = row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged + row.skipped
         if row.next_seq - 1 != given:
             self._counter(f"{row.next_seq - 1} numbers were given, and {given} are accounted for")
         floor = self._first_seq - 1 if self._first_seq else row.next_seq - 1

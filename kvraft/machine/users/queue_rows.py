@@ -10,7 +10,7 @@ import struct
 from dataclasses import dataclass
 
 # The fields in their order. Little-endian, and those that are mostly 0 last: zeros at the end are left out.
-_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQI")
+_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQ")
 _QUEUE_BYTES = _QUEUE.size
 # The numbers and flags in their order, and the lengths of the three texts; then these, then the message.
 _ENTRY = struct.Struct("<IQQQ??QQBBBH")
@@ -44,6 +44,24 @@ class QueueRow:
     """The message that `attempts` counts: the oldest one."""
     attempts: int = 0
     """How often its delivery has failed."""
+    skipped: int = 0
+    """How many sequence numbers were left out (`sequences`). This and the next two are 0 below level 2."""
+    skipped_after_seq: int = 0
+    skipped_through_seq: int = 0
+    """The most recent range that was left out."""
+
+    def skip_through(self, seq: int) -> None:
+        """Makes the next sequence number greater than `seq`."""
+        last_seq = self.next_seq - 1
+        if seq <= last_seq:
+            return
+        if last_seq != self.skipped_through_seq:
+            self.skipped_after_seq = last_seq
+        self.skipped_through_seq = seq
+        self.skipped += seq - last_seq
+        self.next_seq = seq + 1
+        if not self.live:
+            self.ack_floor = seq
 
     @staticmethod
     def decode(row: bytes) -> QueueRow:
@@ -69,6 +87,9 @@ class QueueRow:
             self.dead_letters,
             self.suspect_seq,
             self.attempts,
+            self.skipped,
+            self.skipped_after_seq,
+            self.skipped_through_seq,
         ).rstrip(b"\0")
 
 

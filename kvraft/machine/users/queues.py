@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from kvraft.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users import bodies, due_index, keys
+from kvraft.machine.users import bodies, due_index, keys, sequences
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.space import ROW_WORK, UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -55,9 +55,10 @@ def size_of(message: message_pb2.Message) -> int:
 
 
 def find(state: StateReader, user_id: str, device_id: str) -> QueueRow:
-    """Returns how the queue of a device stands; one that never had a message begins with number 1."""
-    row = state.get(keys.queue_key(user_id, device_id))
-    return QueueRow() if row is None else QueueRow.decode(row)
+    """Returns how the queue of a device stands."""
+    queue = keys.queue_key(user_id, device_id)
+    row = state.get(queue)
+    return sequences.new_queue(state, queue) if row is None else QueueRow.decode(row)
 
 
 def first_from(state: StateReader, queue: bytes, seq: int, next_seq: int) -> tuple[int, bytes] | None:
@@ -133,7 +134,7 @@ def work_of(row: QueueRow) -> int:
 
 def remove(space: UserSpace, user_id: str, device_id: str) -> Generator[int, None, int]:
     """Removes a queue with everything that is in it, dead letters among it; how many messages were queued or
-    scheduled. Of a device that comes back the numbers begin anew."""
+    scheduled."""
     queue = keys.queue_key(user_id, device_id)
     row = space.get(queue)
     if row is None:
@@ -150,6 +151,7 @@ def remove(space: UserSpace, user_id: str, device_id: str) -> Generator[int, Non
         space.delete(row_key, behind)
         yield 0
     space.delete(queue, row)
+    sequences.retire(space, queue, header)
     return header.live + header.scheduled
 
 

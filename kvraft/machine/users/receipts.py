@@ -42,4 +42,4 @@ def _queue(space: UserSpace, message: message_pb2.Message) -> None:
     size_bytes = queues.size_of(message)
     addressed = letters.address(space, message, size_bytes)
     if not isinstance(addressed, Failed) and (accepting := addressed[0]):
-        letters.enqueue(space, message, accepting, size_bytes=size_bytes)
+        letters.enqueue(letters.new_entry(space, message, len(accepting), size_bytes=size_bytes), accepting)

@@ -11,8 +11,9 @@ from __future__ import annotations
 from kvraft.limits import AHEAD_MS_MAX
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import letters, queues
-from kvraft.machine.users.functions import does
+from kvraft.machine.users import collapse_keys, letters, queues
+from kvraft.machine.users.functions import Steps, does
+from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.sent import Memory
 from kvraft.machine.users.space import UserSpace
 from kvraft.reasons import Reason
@@ -30,7 +31,7 @@ _Times = tuple[int, int]
 
 
 @does("send_message")
-def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed:
+def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed | Steps:
     """Queues a message, or answers what it was answered before."""
     message = request.message
     memory = Memory(space, message)
@@ -40,44 +41,71 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     times = _times(request, space.clock_ms)
     if times is None:
         return Failed(Reason.TIME_NOT_AHEAD)
-    due_ms, expire_ms = times
     size_bytes = queues.size_of(message)
-    to_group = bool(message.group_id)
+    if message.group_id:
+        return _send_to_group(space, request, memory, times, size_bytes)
     addressed = letters.address(space, message, size_bytes)
     if isinstance(addressed, Failed):
         return addressed
     accepting, full, blocking = addressed
-    if blocking and not to_group:
+    if blocking:
         full = []  # what else the queues are like is nothing of the sender's
-    if full and not accepting and not blocking:
+    elif not accepting:
         return Failed(Reason.QUEUE_FULL)
-    seqs: list[int] = []
-    if accepting:
-        outcome = _SCHEDULED if due_ms else _QUEUED
-        seqs = letters.enqueue(
-            space,
-            message,
-            accepting,
-            size_bytes=size_bytes,
-            expire_ms=expire_ms,
-            due_ms=due_ms,
-            collapse_key=request.collapse_key,
-        )
-    else:
-        outcome = _BLOCKED if blocking else _NO_RECIPIENTS
+    outcome = _BLOCKED if blocking else _SCHEDULED if times[0] else _QUEUED
     result = SendResult.of(outcome, space.revision, space.clock_ms, len(accepting))
-    if to_group:
-        memory.remember(result)
-        for queue in full[:FULL_RESULTS_MAX]:
-            result.add_device(queue.device_id, None, queue.user_id)
-        return result
-    # Who the user is need not be remembered: the message says it, whenever it comes.
-    for position, queue in enumerate(accepting):
-        result.add_device(queue.device_id, seqs[position])
+    if accepting:
+        seqs = letters.enqueue(_entry(space, request, len(accepting), times, size_bytes), accepting, times[0])
+        # Who the user is need not be remembered: the message says it, whenever it comes.
+        for position, queue in enumerate(accepting):
+            result.add_device(queue.device_id, seqs[position])
     for queue in full:
         result.add_device(queue.device_id, None)
     memory.remember(result)
     return result
+
+
+def _send_to_group(
+    space: UserSpace, request: message_pb2.SendMessageRequest, memory: Memory, times: _Times, size_bytes: int
+) -> Steps:
+    """Queues a message for a group in steps: a large one has thousands of queues."""
+    addressed = yield from letters.address_group(space, request.message, size_bytes)
+    if isinstance(addressed, Failed):
+        return addressed
+    accepting, full, blocking = addressed
+    if full and not accepting and not blocking:
+        return Failed(Reason.QUEUE_FULL)
+    if accepting:
+        outcome = _SCHEDULED if times[0] else _QUEUED
+        entry = _entry(space, request, len(accepting), times, size_bytes)
+        for first in range(0, len(accepting), letters.BATCH_SIZE):
+            letters.enqueue(entry, accepting[first : first + letters.BATCH_SIZE], times[0])
+            yield 0
+    else:
+        outcome = _BLOCKED if blocking else _NO_RECIPIENTS
+    result = SendResult.of(outcome, space.revision, space.clock_ms, len(accepting))
+    memory.remember(result)
+    for queue in full[:FULL_RESULTS_MAX]:
+        result.add_device(queue.device_id, None, queue.user_id)
+    return result
+
+
+def _entry(
+    space: UserSpace,
+    request: message_pb2.SendMessageRequest,
+    queue_count: int,
+    times: _Times,
+    size_bytes: int,
+) -> EntryRow:
+    return letters.new_entry(
+        space,
+        request.message,
+        queue_count,
+        size_bytes=size_bytes,
+        due_ms=times[0],
+        expire_ms=times[1],
+        collapse_key=request.collapse_key and collapse_keys.stored(space, request),
+    )
 
 
 def _times(request: message_pb2.SendMessageRequest, clock_ms: int) -> _Times | None:

@@ -83,6 +83,7 @@ class Attachment:
         "order",
         "position",
         "redelivered_seq",
+        "skipped_through_seq",
         "stream",
         "unconfirmed",
     )
@@ -97,6 +98,8 @@ class Attachment:
         """Everything up to it was queued once, or is gone."""
         self.delivered_seq = row.ack_floor
         """The highest that was queued."""
+        self.skipped_through_seq = row.skipped_through_seq
+        """Numbers up to this one may have been delivered before a restore, so they may be acknowledged."""
         self.redelivered_seq = 0
         """The highest that an earlier attachment is known to have got."""
         self.empty_seq: int | None = row.next_seq - 1
@@ -247,9 +250,8 @@ class Attachment:
     def _pass_over(self, row: QueueRow, last_seq: int) -> None:
         """Tells that the last messages of the queue are gone. Where a later one comes its receiver sees that
         by itself; but it may have acknowledged these to an earlier attachment, and wait for word of it."""
-        gone = range(max(self.position, last_seq - QUEUE_MESSAGES_MAX) + 1, last_seq + 1)
-        if gone:
-            self.stream.queue(AckConfirmed(self.order.attachment_id, row.ack_floor, tuple(gone)))
+        if self.position < last_seq and (gone := _issued_after(row, self.position)):
+            self.stream.queue(AckConfirmed(self.order.attachment_id, row.ack_floor, gone))
         self.position = last_seq
 
     def _deliver(
@@ -270,6 +272,13 @@ class Attachment:
             return
         self.empty_seq = None
         self.stream.queue(QueueEmpty(self.order.attachment_id))
+
+
+def _issued_after(row: QueueRow, seq: int) -> tuple[int, ...]:
+    """Returns the latest sequence numbers above `seq`, without the range that the queue skipped."""
+    before = range(seq + 1, row.skipped_after_seq + 1)
+    after = range(max(seq, row.skipped_through_seq) + 1, row.next_seq)
+    return (*before[-QUEUE_MESSAGES_MAX:], *after[-QUEUE_MESSAGES_MAX:])[-QUEUE_MESSAGES_MAX:]
 
 
 def _gone(row: QueueRow) -> int:

@@ -226,7 +226,11 @@ class DeliveryHub:
         attachment.redelivered_seq = self._delivered.pop((*device, device_revision), 0)
         self._by_device[device] = attachment
         stream.attachments[order.attachment_id] = attachment
-        stream.queue(Attached(order.attachment_id, row.ack_floor, row.next_seq, device_revision))
+        stream.queue(
+            Attached(
+                order.attachment_id, row.ack_floor, row.next_seq, device_revision, row.skipped_through_seq
+            )
+        )
         stream.mark(attachment)
 
     def acknowledge(
@@ -246,7 +250,7 @@ class DeliveryHub:
         highest = max((through_seq, *seqs, *(refusal.seq for refusal in refusals)))
         if not highest:
             return
-        if highest > attachment.delivered_seq:
+        if highest > attachment.delivered_seq and highest > attachment.skipped_through_seq:
             error = RequestError(
                 Reason.INVALID_ARGUMENT,
                 f"acknowledge names message {highest}, which was not delivered to this attachment",

@@ -17,6 +17,7 @@ class Attached:
     ack_floor: int
     next_seq: int
     device_revision: int
+    skipped_through_seq: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ def queue(user_id: str, device_id: str, row: QueueRow) -> message_pb2.Queue:
         collapsed=row.collapsed,
         dead=row.dead,
         purged=row.purged,
+        skipped=row.skipped,
         scheduled=row.scheduled,
         dead_letters=row.dead_letters,
         attempts=row.attempts,

@@ -172,6 +172,7 @@ def _event(event: StreamEvent) -> message_pb2.ReceiveEvent:
             message.attached.ack_floor = event.ack_floor
             message.attached.next_seq = event.next_seq
             message.attached.device_revision = event.device_revision
+            message.attached.skipped_through_seq = event.skipped_through_seq
         case Delivered():
             message.delivery.CopyFrom(event.delivery)
         case AckConfirmed():

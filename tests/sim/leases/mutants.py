@@ -18,7 +18,6 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import lease_commands, leases
 from kvraft.machine.machine import Machine
 from kvraft.machine.results import RenewLeasesResult
-from kvraft.machine.space import KvSpace
 from kvraft.machine.users.space import UserSpace
 from kvraft.node import expiry
 from kvraft.node.core import Proposer
@@ -34,7 +33,9 @@ Patch = pytest.MonkeyPatch
 def _expiry_of_any_term(patch: Patch) -> None:
     expire = Machine._expire
 
-    def of_any_term(machine: Machine, space: KvSpace, command: command_pb2.ExpireCommand, term: int) -> bool:
+    def of_any_term(
+        machine: Machine, space: UserSpace, command: command_pb2.ExpireCommand, term: int
+    ) -> object:
         return expire(machine, space, command, command.term)
 
     patch.setattr(Machine, "_expire", of_any_term)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys, kv
 from kvraft.machine.machine import read_revision
-from kvraft.machine.new_beginning import SKIPPED_REVISIONS, begin_anew
 from kvraft.machine.users import check, contacts, sessions
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.v1 import contact_pb2, session_pb2
@@ -27,11 +26,9 @@ def test_what_callers_would_go_on_from_begins_anew() -> None:
     update = contact_pb2.ContactUpdate(contact=contact_pb2.Contact(contact_id="ada"))
     store.do("update_contact", contact_pb2.UpdateContactRequest(user_id="bob", update=update))
     store.send("hello")
-    before = store.machine.revision
 
-    begin_anew(store.state)
+    revision = store.restore()
 
-    revision = before + SKIPPED_REVISIONS
     assert read_revision(store.state) == revision
     assert [key for key, _ in kv.scan(store.state, b"", b"")] == [b"k", b"n"]
     assert sessions.find(store.state, "bob", "phone") is None

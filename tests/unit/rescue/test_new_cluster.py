@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft import exit_codes
+from kvraft import exit_codes, levels
 from kvraft.commands import main
-from kvraft.machine.new_beginning import SKIPPED_REVISIONS
 from kvraft.raft.types import Standing
 from kvraft.rescue.inspection import Found, inspect
 from kvraft.rescue.terminal import WORDS
@@ -29,6 +29,7 @@ def found_in(path: Path) -> Found:
 
 def test_the_survivor_begins_a_cluster_with_all_that_it_has(tmp_path: Path) -> None:
     path = make_node(tmp_path / "node", 2, last=10, applied=5, term=3)
+    started_us = time.time_ns() // 1_000
     result = recover(path, "--unsafe-new-cluster", typed=f"{WORDS}\n")
     assert result.exit_code == 0, result.output
     new, old = found_in(path), found_in(path / "replaced")
@@ -36,7 +37,8 @@ def test_the_survivor_begins_a_cluster_with_all_that_it_has(tmp_path: Path) -> N
     assert new.identity.incarnation != old.identity.incarnation
     assert (new.identity.node_id, new.configuration.voters, new.configuration.last_id) == (2, (2,), 3)
     assert new.configuration.records[0].incarnation == new.identity.incarnation
-    assert (new.revision, new.rows, new.applied.index) == (10 + SKIPPED_REVISIONS, 11, 10)
+    assert (new.rows, new.applied.index, new.configuration.level) == (12, 10, levels.OWN.level_max)
+    assert started_us <= new.revision <= time.time_ns() // 1_000
     assert (old.revision, old.last_index, old.configuration.voters) == (5, 10, (1, 2, 3))
     assert f"{new.identity.cluster_id:016x}" in result.stdout
 

@@ -256,7 +256,7 @@ type CreateGroupRequest struct {
 	Group *Group `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	// Its first owner.
 	OwnerId string `protobuf:"bytes,2,opt,name=owner_id,json=ownerId,proto3" json:"owner_id,omitempty"`
-	// Further members, at most 999, all different.
+	// Further members, at most 999, all different. Users who have blocked the owner are left out.
 	MemberIds []string `protobuf:"bytes,3,rep,name=member_ids,json=memberIds,proto3" json:"member_ids,omitempty"`
 	// Makes the write safe to repeat.
 	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -766,7 +766,7 @@ type AddGroupMembersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The group.
 	GroupId string `protobuf:"bytes,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// 1 to 1,000 different users.
+	// 1 to 1,000 different users. Those who have blocked `actor_id` are left out.
 	UserIds []string `protobuf:"bytes,2,rep,name=user_ids,json=userIds,proto3" json:"user_ids,omitempty"`
 	// Who asks; empty: the application.
 	ActorId string `protobuf:"bytes,3,opt,name=actor_id,json=actorId,proto3" json:"actor_id,omitempty"`
@@ -839,7 +839,7 @@ type AddGroupMembersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `revision` is the revision of the change, or of the state that was left unchanged.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// How many were not members before.
+	// Number of users who became members.
 	Added uint32 `protobuf:"varint,2,opt,name=added,proto3" json:"added,omitempty"`
 	// The group as it is now.
 	Group         *Group `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`

@@ -630,6 +630,7 @@ type SendMessageRequest struct {
 	DeliverTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=deliver_time,json=deliverTime,proto3" json:"deliver_time,omitempty"`
 	// A message takes the place of an unacknowledged one with the same key in the same queue,
 	// which is deleted: 1 to 64 bytes; empty: none. ("Location is now ...".)
+	// An end user replaces only their own messages.
 	CollapseKey string `protobuf:"bytes,5,opt,name=collapse_key,json=collapseKey,proto3" json:"collapse_key,omitempty"`
 	// For devices that are connected now, and never stored ("is typing"). Not with
 	// `deliver_time`, `collapse_key` or `message.request_receipt`.
@@ -1452,7 +1453,7 @@ func (*ReceiveEvent_CommandRefused_) isReceiveEvent_Event() {}
 type Delivery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its number in the device's queue; numbers that are missing were collapsed, expired,
-	// purged or dead before delivery. 0: it is ephemeral, and not to be acknowledged.
+	// purged, dead or skipped. 0: it is ephemeral, and not to be acknowledged.
 	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	// The message.
 	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
@@ -1870,7 +1871,7 @@ func (x *AcknowledgeMessagesResponse) GetDead() uint32 {
 }
 
 // How a queue stands. The law of its counters:
-// next_seq - 1 = live + acked + expired + collapsed + dead + purged.
+// next_seq - 1 = live + acked + expired + collapsed + dead + purged + skipped.
 type Queue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
@@ -1900,7 +1901,10 @@ type Queue struct {
 	// Dead letters that are there now.
 	DeadLetters uint64 `protobuf:"varint,13,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	// How often the delivery of the oldest message has failed.
-	Attempts      uint32 `protobuf:"varint,14,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Attempts uint32 `protobuf:"varint,14,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// Sequence numbers left out because they may have been used before a restore, or before the
+	// device was removed and registered again.
+	Skipped       uint64 `protobuf:"varint,15,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2029,6 +2033,13 @@ func (x *Queue) GetDeadLetters() uint64 {
 func (x *Queue) GetAttempts() uint32 {
 	if x != nil {
 		return x.Attempts
+	}
+	return 0
+}
+
+func (x *Queue) GetSkipped() uint64 {
+	if x != nil {
+		return x.Skipped
 	}
 	return 0
 }
@@ -3250,11 +3261,14 @@ type ReceiveEvent_Attached struct {
 	AckFloor uint64 `protobuf:"varint,1,opt,name=ack_floor,json=ackFloor,proto3" json:"ack_floor,omitempty"`
 	// The number that the next new message gets.
 	NextSeq uint64 `protobuf:"varint,2,opt,name=next_seq,json=nextSeq,proto3" json:"next_seq,omitempty"`
-	// The revision at which the device was registered: where it differs, the numbers
-	// of the queue began anew.
+	// The revision at which the device was registered or restored. When it changes, messages
+	// delivered earlier may no longer exist: stop waiting for their acknowledgements.
 	DeviceRevision uint64 `protobuf:"varint,3,opt,name=device_revision,json=deviceRevision,proto3" json:"device_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Every message queued since `device_revision` has a higher sequence number than this, so a
+	// cursor up to this value remains valid although `device_revision` changed.
+	SkippedThroughSeq uint64 `protobuf:"varint,4,opt,name=skipped_through_seq,json=skippedThroughSeq,proto3" json:"skipped_through_seq,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReceiveEvent_Attached) Reset() {
@@ -3304,6 +3318,13 @@ func (x *ReceiveEvent_Attached) GetNextSeq() uint64 {
 func (x *ReceiveEvent_Attached) GetDeviceRevision() uint64 {
 	if x != nil {
 		return x.DeviceRevision
+	}
+	return 0
+}
+
+func (x *ReceiveEvent_Attached) GetSkippedThroughSeq() uint64 {
+	if x != nil {
+		return x.SkippedThroughSeq
 	}
 	return 0
 }
@@ -3653,7 +3674,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"J\n" +
 	"\x17ReceiveMessagesResponse\x12/\n" +
-	"\x06events\x18\x01 \x03(\v2\x17.kvraft.v1.ReceiveEventR\x06events\"\xf9\x06\n" +
+	"\x06events\x18\x01 \x03(\v2\x17.kvraft.v1.ReceiveEventR\x06events\"\xaa\a\n" +
 	"\fReceiveEvent\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12>\n" +
 	"\battached\x18\x02 \x01(\v2 .kvraft.v1.ReceiveEvent.AttachedH\x00R\battached\x121\n" +
@@ -3662,11 +3683,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vqueue_empty\x18\x05 \x01(\v2\".kvraft.v1.ReceiveEvent.QueueEmptyH\x00R\n" +
 	"queueEmpty\x128\n" +
 	"\x06closed\x18\x06 \x01(\v2\x1e.kvraft.v1.ReceiveEvent.ClosedH\x00R\x06closed\x12Q\n" +
-	"\x0fcommand_refused\x18\a \x01(\v2&.kvraft.v1.ReceiveEvent.CommandRefusedH\x00R\x0ecommandRefused\x1ak\n" +
+	"\x0fcommand_refused\x18\a \x01(\v2&.kvraft.v1.ReceiveEvent.CommandRefusedH\x00R\x0ecommandRefused\x1a\x9b\x01\n" +
 	"\bAttached\x12\x1b\n" +
 	"\tack_floor\x18\x01 \x01(\x04R\backFloor\x12\x19\n" +
 	"\bnext_seq\x18\x02 \x01(\x04R\anextSeq\x12'\n" +
-	"\x0fdevice_revision\x18\x03 \x01(\x04R\x0edeviceRevision\x1a?\n" +
+	"\x0fdevice_revision\x18\x03 \x01(\x04R\x0edeviceRevision\x12.\n" +
+	"\x13skipped_through_seq\x18\x04 \x01(\x04R\x11skippedThroughSeq\x1a?\n" +
 	"\fAckConfirmed\x12\x1b\n" +
 	"\tack_floor\x18\x01 \x01(\x04R\backFloor\x12\x12\n" +
 	"\x04seqs\x18\x02 \x03(\x04R\x04seqs\x1a\f\n" +
@@ -3719,7 +3741,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\rR\facknowledged\x12\x1b\n" +
 	"\tack_floor\x18\x03 \x01(\x04R\backFloor\x12\x12\n" +
-	"\x04dead\x18\x04 \x01(\rR\x04dead\"\xff\x02\n" +
+	"\x04dead\x18\x04 \x01(\rR\x04dead\"\x99\x03\n" +
 	"\x05Queue\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
@@ -3736,7 +3758,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06purged\x18\v \x01(\x04R\x06purged\x12\x1c\n" +
 	"\tscheduled\x18\f \x01(\x04R\tscheduled\x12!\n" +
 	"\fdead_letters\x18\r \x01(\x04R\vdeadLetters\x12\x1a\n" +
-	"\battempts\x18\x0e \x01(\rR\battempts\"\xa4\x01\n" +
+	"\battempts\x18\x0e \x01(\rR\battempts\x12\x18\n" +
+	"\askipped\x18\x0f \x01(\x04R\askipped\"\xa4\x01\n" +
 	"\x0fGetQueueRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +

@@ -7,12 +7,16 @@ from collections.abc import Mapping
 from typing import Any
 
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine.machine import Machine, read_revision
+from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users import keys, queues
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.queues import QueuedMessage
 from kvraft.machine.users.rows import find_user, users_after
+from kvraft.rescue import numbering
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2, user_data_pb2
+from tests.unit.machine.users.owned_state import OwnedState
 from tests.unit.machine.users.user_store import TERM, UserStore
 
 DAY_MS = 24 * 60 * 60 * 1000
@@ -113,6 +117,18 @@ class MessageStore(UserStore):
         self.now_ms += ms
         self.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
 
+    def restore(self, backup: Mapping[bytes, bytes] | None = None) -> int:
+        """Restores these rows (default: the current ones) a second from now. Returns the first revision."""
+        rows = dict(self.state.rows if backup is None else backup)
+        self.state = OwnedState()
+        for row_key, row in rows.items():
+            self.state.put(row_key, row, None)
+        self.now_ms += 1_000
+        revision = numbering.first_revision(read_revision(self.state), self.now_ms * 1_000)
+        begin_anew(self.state, revision, self.now_ms)
+        self.machine = Machine(self.state)
+        return revision
+
     def queue(self, user_id: str = "bob", device_id: str = "phone") -> QueueRow:
         return queues.find(self.state, user_id, device_id)
 
@@ -190,7 +206,7 @@ def _check_queue(
         if entry.body_id:
             references[keys.body_key(entry.body_owner, entry.body_id)] += 1
     gone = header.acked + header.expired + header.collapsed + header.dead + header.purged
-    assert header.next_seq - 1 == header.live + gone
+    assert header.next_seq - 1 == header.live + gone + header.skipped
     assert (header.live, header.live_bytes) == (len(entries), sum(e.size_bytes for e in entries.values()))
     assert header.scheduled == len(scheduled)
     assert header.scheduled_bytes == sum(entry.size_bytes for entry in scheduled.values())

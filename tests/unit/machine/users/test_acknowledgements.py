@@ -317,7 +317,7 @@ def test_nothing_is_left_of_a_queue_whose_device_is_removed(store: MessageStore)
     assert {key for key in store.rows() if key[0] != 5} - rows == {keys.queue_key("bob", "phone")}
     store.register("bob", "laptop")
     store.send()
-    assert store.seqs("bob", "laptop") == [1]
+    assert store.seqs("bob", "laptop") == [4]
 
 
 def test_several_receipts_of_one_acknowledgement_are_bodies_of_their_own(
