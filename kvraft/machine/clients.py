@@ -39,6 +39,8 @@ _SEEN_RESOLUTION_MS = 10_000
 # when it was last seen, first unacknowledged number; behind them, whose it is
 _CLIENT = struct.Struct(">QQ")
 FINGERPRINT_BYTES = 8
+_NO_FINGERPRINT = bytes(FINGERPRINT_BYTES)
+"""Matches every command: responses migrated from data format 2 have no fingerprint."""
 _CLIENT_ID_TAG = b"\xa9\x01"
 """Of `Command.client_id`, a fixed64, in protobuf's encoding."""
 
@@ -114,7 +116,7 @@ class Clients:
         self._seen(client_id, client, command.first_unacknowledged, clock_ms)
         if sequence in client.answers:
             row = self._answer_row(client_id, sequence)
-            if not row.startswith(fingerprint):
+            if not row.startswith((fingerprint, _NO_FINGERPRINT)):
                 return Answer(revision, Failed(Reason.REQUEST_ID_REUSED, sequence))
             return answer_of_row(row)
         if client.is_stale(sequence):
@@ -186,7 +188,7 @@ class Clients:
 
 def caller_of(command: command_pb2.Command) -> Caller:
     """Returns who asks for a command."""
-    if not command.principal:
+    if not command.principal and not command.rights_revision:
         return NOBODY
     return Caller(command.principal, command.is_operator, command.rights_revision)
 

@@ -26,6 +26,8 @@ SEQUENCE_FLOOR = b"\x00sequence floor"
 """The row of the number above which new queues start; present only after a restore."""
 LAST_SEQUENCES = (b"\x00last sequence ", b"\x00last sequence!")
 """The rows of the last sequence numbers of deleted queues."""
+MIGRATED = b"\x00migrated"
+"""The replicated time at which the state was migrated from data format 2; absent if it was not."""
 _SWEEP = b"\x00sweep "
 
 KV = b"\x01"

@@ -115,7 +115,7 @@ class Node:
         """Proposes a command and waits for its answer. Raises RequestError, which says whether it was
         applied; also where the command was applied and refused. A caller that stops waiting takes nothing
         back. `work`: about how much it is, if whoever calls knows (0: it is estimated)."""
-        if (caller := CALLER.get()).name:
+        if (caller := CALLER.get()).name or caller.rights_revision:
             command += _signature(caller)
         done: asyncio.Future[Answer] = self._loop.create_future()
         connection, size_bytes = CONNECTION.get(), len(command) + COMMAND_OVERHEAD_BYTES

@@ -24,13 +24,19 @@ class PeerPort:
             message_bytes_max=channels.MESSAGE_BYTES_MAX, connections_max=channels.CONNECTIONS_MAX
         )
         self._service = _Service()
-        self._server.add_generic_rpc_handlers((self._service,))
+        self.migration = _Service()
+        """The registration target for `MigrationService`, which is served alongside the Raft service."""
+        self._server.add_generic_rpc_handlers((self._service, self.migration))
         self._is_open = False
 
     async def serve(self, service: raft_pb2_grpc.RaftServiceServicer) -> None:
         """Has `service` asked from now on, in place of the one before. Raises AddressError if the port, which
         opens with the first one, is taken."""
         raft_pb2_grpc.add_RaftServiceServicer_to_server(service, self._service)
+        await self.open()
+
+    async def open(self) -> None:
+        """Starts listening, unless the port is open. Raises AddressError."""
         if not self._is_open:
             servers.listen(self._server, self._address, "peer", self._credentials)
             self._is_open = True
@@ -45,7 +51,7 @@ class _Service(grpc.GenericRpcHandler):
     """The service that was added last, as gRPC's generated code adds one to a server."""
 
     def __init__(self) -> None:
-        self._handler: grpc.GenericRpcHandler
+        self._handler: grpc.GenericRpcHandler | None = None
 
     def add_generic_rpc_handlers(self, handlers: tuple[grpc.GenericRpcHandler]) -> None:
         (self._handler,) = handlers
@@ -54,4 +60,4 @@ class _Service(grpc.GenericRpcHandler):
         """The same again, for servers that look them up by name: those of asyncio do not."""
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        return self._handler.service(handler_call_details)
+        return None if self._handler is None else self._handler.service(handler_call_details)

@@ -157,12 +157,14 @@ class SendMessageResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., duplicate: _Optional[bool] = ..., outcome: _Optional[_Union[SendOutcome, str]] = ..., device_results: _Optional[_Iterable[_Union[DeviceResult, _Mapping]]] = ..., queued_devices: _Optional[int] = ...) -> None: ...
 
 class BatchSendMessagesRequest(_message.Message):
-    __slots__ = ("requests", "request_id")
+    __slots__ = ("requests", "request_id", "allow_partial")
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     requests: _containers.RepeatedCompositeFieldContainer[SendMessageRequest]
     request_id: _common_pb2.RequestId
-    def __init__(self, requests: _Optional[_Iterable[_Union[SendMessageRequest, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    allow_partial: bool
+    def __init__(self, requests: _Optional[_Iterable[_Union[SendMessageRequest, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., allow_partial: _Optional[bool] = ...) -> None: ...
 
 class BatchSendMessagesResponse(_message.Message):
     __slots__ = ("header", "results")

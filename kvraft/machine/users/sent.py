@@ -8,13 +8,16 @@ the order of their rows. A row names no user: its key is a digest, and what it a
 from __future__ import annotations
 
 import struct
+import zlib
 from collections.abc import Iterator
+from hashlib import blake2b
 from itertools import islice
 
 import xxhash
 
 from kvraft.limits import REMEMBERED_MS
 from kvraft.machine import sweeps
+from kvraft.machine.keys import MIGRATED
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import keys
@@ -49,10 +52,11 @@ def fingerprint(message: message_pb2.Message) -> bytes:
 class Memory:
     """What is known of one message that is being sent."""
 
-    __slots__ = ("_fingerprint", "_row_key", "_row_key_before", "_space")
+    __slots__ = ("_fingerprint", "_message", "_row_key", "_row_key_before", "_space")
 
     def __init__(self, space: UserSpace, message: message_pb2.Message) -> None:
         self._space = space
+        self._message = message
         self._fingerprint = fingerprint(message)
         group_id = message.group_id
         self._row_key, self._row_key_before = keys.sent_keys(
@@ -68,12 +72,26 @@ class Memory:
         new."""
         get = self._space.state.get
         row = get(self._row_key) or get(self._row_key_before)
+        if row is None and (migrated := get(MIGRATED)) is not None:
+            row = self._migrated_row(int.from_bytes(migrated, "big"))
         if row is None:
             return None
         result = SendResult(row[FINGERPRINT_BYTES:])
         if self._space.clock_ms - result.accept_ms >= REMEMBERED_MS:
             return None
         return result.again() if row.startswith(self._fingerprint) else Failed(Reason.MESSAGE_ID_REUSED)
+
+    def _migrated_row(self, migrated_ms: int) -> bytes | None:
+        """Returns the row under the key of data format 2: a migration cannot recompute a hash."""
+        space, message = self._space, self._message
+        if space.clock_ms - migrated_ms >= REMEMBERED_MS:
+            return None
+        destination = f"g:{message.group_id}" if message.group_id else f"u:{message.user_id}"
+        hashed = f"{destination}\0{message.sender_id}\0{message.message_id}".encode()
+        shard = zlib.crc32(destination.encode()) % 1024
+        suffix = shard.to_bytes(2, "big") + blake2b(hashed, digest_size=16).digest()
+        today, yesterday = (key[: -len(suffix)] + suffix for key in (self._row_key, self._row_key_before))
+        return space.state.get(today) or space.state.get(yesterday)
 
     def remember(self, result: SendResult) -> None:
         """Keeps the answer of a message that is new; it must not name anybody."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from kvraft import errors
 from kvraft.node.sharing import CONNECTION, Share
 
-WAITERS_MAX = 10_000
+WAITERS_MAX = 30_000
 
 
 class QueueWaiters:

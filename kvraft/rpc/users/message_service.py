@@ -20,6 +20,7 @@ from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.reasons import Reason
 from kvraft.rpc import rules
+from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users import ephemeral, message_responses, pulling
 from kvraft.rpc.users.message_requests import check_batch, check_queue, check_send
@@ -43,6 +44,7 @@ class MessageServicer(UserService):
         """`write` serves requests that are one command of the log."""
         super().__init__(node, headers)
         self._write = write
+        self._batches = BatchWriter(node)
         self._receive = ReceiveService(node, headers)
 
     # --- sending ------------------------------------------------------------------------------
@@ -73,7 +75,11 @@ class MessageServicer(UserService):
         revision = self._node.revision
         applied: Iterator[Answer] = iter(())
         if batch.list.commands:
-            answer = await self._node.write(batch.SerializeToString(), grows_state=True)
+            answer = await self._batches.write(
+                rules.Write(batch.SerializeToString(), grows_state=True),
+                client_id=batch.client_id,
+                allow_partial=request.allow_partial,
+            )
             assert isinstance(answer.result, ListResult), answer
             revision, applied = answer.revision, iter(answer.result.answers)
         response = message_pb2.BatchSendMessagesResponse()

@@ -857,7 +857,10 @@ type BatchSendMessagesRequest struct {
 	// 1 to 100; together at most 4 MiB. A `request_id` inside is refused; none is ephemeral.
 	Requests []*SendMessageRequest `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`
 	// Makes the whole batch safe to repeat.
-	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The client resends messages that fail with TOO_MUCH_WORK, so the node responds after one log entry.
+	// If unset, the node may propose them itself before it responds. Must be the same in every retry.
+	AllowPartial  bool `protobuf:"varint,3,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -904,6 +907,13 @@ func (x *BatchSendMessagesRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *BatchSendMessagesRequest) GetAllowPartial() bool {
+	if x != nil {
+		return x.AllowPartial
+	}
+	return false
 }
 
 // Response of BatchSendMessages.
@@ -3628,11 +3638,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tduplicate\x18\x03 \x01(\bR\tduplicate\x120\n" +
 	"\aoutcome\x18\x04 \x01(\x0e2\x16.kvraft.v1.SendOutcomeR\aoutcome\x12>\n" +
 	"\x0edevice_results\x18\x05 \x03(\v2\x17.kvraft.v1.DeviceResultR\rdeviceResults\x12%\n" +
-	"\x0equeued_devices\x18\x06 \x01(\rR\rqueuedDevices\"\x8a\x01\n" +
+	"\x0equeued_devices\x18\x06 \x01(\rR\rqueuedDevices\"\xaf\x01\n" +
 	"\x18BatchSendMessagesRequest\x129\n" +
 	"\brequests\x18\x01 \x03(\v2\x1d.kvraft.v1.SendMessageRequestR\brequests\x123\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x95\x02\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
+	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\"\x95\x02\n" +
 	"\x19BatchSendMessagesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12E\n" +
 	"\aresults\x18\x02 \x03(\v2+.kvraft.v1.BatchSendMessagesResponse.ResultR\aresults\x1a~\n" +

@@ -296,6 +296,7 @@ class QueueMachine(RuleBasedStateMachine):
     @rule()
     def remove_device(self) -> None:
         model = self.model.pop(("bob", "tv"))
+        self.removed_next_seq = model.next_seq
         answer = self.store.remove_device("bob", "tv")
         assert answer.purged_messages == len(model.live) + len(model.scheduled)
         prefix = queues.keys.queue_key("bob", "tv")
@@ -305,7 +306,14 @@ class QueueMachine(RuleBasedStateMachine):
     @rule()
     def register_device(self) -> None:
         self.store.register("bob", "tv")
-        self.model["bob", "tv"] = Queue()
+        self.model["bob", "tv"] = Queue(next_seq=self.removed_next_seq)
+
+    @rule()
+    def restore(self) -> None:
+        self.removed_next_seq = self.store.restore() + 1
+        for model in self.model.values():
+            model.next_seq = self.removed_next_seq
+        self.pass_time(0, 2_000)
 
     @rule(span_ms=spans_ms, budget=st.sampled_from([1, 3, 2_000]))
     def pass_time(self, span_ms: int, budget: int) -> None:
