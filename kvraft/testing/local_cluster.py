@@ -100,7 +100,7 @@ class LocalCluster:
         self, user_id: str, *, device_id: str = "", lifetime_s: float = 3_600, issued_s: float | None = None
     ) -> str:
         """Returns a JWT for an end user, or for one of the user's devices. It is valid for `lifetime_s` from
-        `issued_s` (Unix time; default: now), plus 60 s of tolerated clock skew. Raises ValueError."""
+        `issued_s` (Unix time; default: now). Raises ValueError."""
         return self._credentials.issuer.mint(
             user_id, device_id=device_id, lifetime_s=lifetime_s, issued_s=issued_s
         )

@@ -13,9 +13,12 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import grpc
+
 from kvraft.child_nodes import loopback_members, serve_command
 from kvraft.client import Client, KeyRange, KvraftError, Role, Status, TlsFiles
 from kvraft.local.auth import LocalAuth
+from kvraft.tls.credentials import CallerCredentials
 from kvraft.tls.local import LocalCertificates
 from tests.cluster.forked import ForkedNode
 
@@ -146,6 +149,13 @@ class Cluster:
     def admin(self, *node_ids: int, timeout_s: float = PATIENCE_S) -> Client:
         """A client with every permission."""
         return Client(self._addresses(node_ids), tls=self.auth and self.auth.admin_tls, timeout_s=timeout_s)
+
+    def channel(self, address: str) -> grpc.aio.Channel:
+        """A channel for generated stubs to a secured node, with the least-privilege role."""
+        token = grpc.access_token_call_credentials(self.service_token)
+        return grpc.aio.secure_channel(
+            address, grpc.composite_channel_credentials(CallerCredentials(self.tls).current, token)
+        )
 
     def _addresses(self, node_ids: Iterable[int]) -> list[str]:
         return [self.members[each].client_address for each in node_ids or self.node_ids]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import grpc.aio
 import pytest
 
 from kvraft.client import (
@@ -24,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 
 async def register(cluster: Cluster, *user_ids: str) -> None:
-    async with grpc.aio.insecure_channel(cluster.members[1].client_address) as channel:
+    async with cluster.channel(cluster.members[1].client_address) as channel:
         stub = session_pb2_grpc.SessionServiceStub(channel)
         for user_id in user_ids:
             await stub.RegisterDevice(session_pb2.RegisterDeviceRequest(user_id=user_id, device_id="phone"))
@@ -48,7 +47,7 @@ class Copy:
 
 def test_copies_at_every_node_follow_what_changes_while_a_leader_dies(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
             await register(cluster, "alice")
             clients = [cluster.client(node_id) for node_id in cluster.node_ids]
             copies = [Copy(each) for each in clients]
@@ -90,7 +89,7 @@ def test_copies_at_every_node_follow_what_changes_while_a_leader_dies(tmp_path: 
 
 def test_one_of_those_who_edit_at_the_same_time_wins(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with Cluster(tmp_path) as cluster:
+        async with Cluster(tmp_path, auth=True) as cluster:
             await register(cluster, "alice")
             clients = [cluster.client(node_id) for node_id in cluster.node_ids]
             create = ContactUpdate(contact_id="bob", favorite=True, etag="0")
@@ -109,7 +108,7 @@ def test_one_of_those_who_edit_at_the_same_time_wins(tmp_path: Path) -> None:
 
 def test_a_group_is_the_same_through_every_node(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
             user_ids = [f"user-{number:02}" for number in range(20)]
             await register(cluster, *user_ids)
             await client.groups.create("g", user_ids[0], title="Title")

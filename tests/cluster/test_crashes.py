@@ -15,7 +15,7 @@ WRITES = 400
 
 def test_the_leader_is_killed_under_load(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster:
+        async with Cluster(tmp_path, auth=True) as cluster:
             async with Load(cluster) as load:
                 for _ in range(2):
                     await load.more(WRITES)
@@ -33,7 +33,7 @@ def test_the_leader_is_killed_under_load(tmp_path: Path) -> None:
 @pytest.mark.parametrize("killed", [2, 3])
 def test_a_majority_is_killed_under_load(tmp_path: Path, killed: int) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster:
+        async with Cluster(tmp_path, auth=True) as cluster:
             async with Load(cluster) as load:
                 await load.more(WRITES)
                 victims = ([await cluster.leader(), *await cluster.followers()])[:killed]
@@ -48,7 +48,7 @@ def test_a_majority_is_killed_under_load(tmp_path: Path, killed: int) -> None:
 
 def test_the_leader_is_frozen_for_ten_seconds_under_load(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster:
+        async with Cluster(tmp_path, auth=True) as cluster:
             async with Load(cluster) as load:
                 await load.more(WRITES)
                 leader = await cluster.leader()

@@ -45,12 +45,12 @@ async def _kill_leaders(cluster: Cluster, progress: Progress) -> None:
 @pytest.mark.slow
 def test_increments_by_compare_and_set_are_exact_while_two_leaders_die(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
             progress = Progress()
             killer = asyncio.create_task(_kill_leaders(cluster, progress))
 
             async def count_up(caller: int) -> None:
-                key, revision = b"counter/%02d" % caller, 0
+                key, revision = b"chat/counter/%02d" % caller, 0
                 for number in range(1, EACH + 1):
                     written = await client.kv.compare_and_set(key, b"%d" % number, expected_revision=revision)
                     assert written.succeeded, (key, number, written)
@@ -60,7 +60,7 @@ def test_increments_by_compare_and_set_are_exact_while_two_leaders_die(tmp_path:
             await asyncio.gather(*map(count_up, range(CALLERS)))
             await killer
             for caller in range(CALLERS):
-                counter = (await client.kv.get(b"counter/%02d" % caller)).kv
+                counter = (await client.kv.get(b"chat/counter/%02d" % caller)).kv
                 assert counter is not None
                 assert int(counter.value) == counter.version == EACH
             await cluster.assert_equal_states()
@@ -73,20 +73,20 @@ def test_numbered_puts_are_applied_once_while_two_leaders_die(tmp_path: Path) ->
     """A put is not idempotent for the version: one applied twice shows."""
 
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
             progress = Progress()
             killer = asyncio.create_task(_kill_leaders(cluster, progress))
 
             async def put_on(caller: int) -> None:
                 for number in range(EACH):
-                    await client.kv.put(b"key/%02d" % caller, b"%d" % number)
+                    await client.kv.put(b"chat/key/%02d" % caller, b"%d" % number)
                     progress.advance()
 
             began_s = time.monotonic()
             await asyncio.gather(*map(put_on, range(CALLERS)))
             await killer
             for caller in range(CALLERS):
-                kept = (await client.kv.get(b"key/%02d" % caller)).kv
+                kept = (await client.kv.get(b"chat/key/%02d" % caller)).kv
                 assert kept is not None
                 assert kept.version == EACH, kept
             await cluster.assert_equal_states()
@@ -101,9 +101,9 @@ def test_writes_with_keys_are_applied_once_while_two_leaders_die(tmp_path: Path)
     callers, each = 16, 60
 
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, AsyncExitStack() as stack:
+        async with Cluster(tmp_path, auth=True) as cluster, AsyncExitStack() as stack:
             channels = [
-                await stack.enter_async_context(grpc.aio.insecure_channel(member.client_address))
+                await stack.enter_async_context(cluster.channel(member.client_address))
                 for member in cluster.members.values()
             ]
             stubs: list[Any] = [kv_pb2_grpc.KvServiceStub(channel) for channel in channels]
@@ -113,7 +113,7 @@ def test_writes_with_keys_are_applied_once_while_two_leaders_die(tmp_path: Path)
                 for number in range(1, each + 1):
                     request_id = common_pb2.RequestId(idempotency_key=b"%08d%08d" % (caller, number))
                     request = kv_pb2.PutRequest(
-                        key=b"%d" % caller, value=b"%d" % number, request_id=request_id
+                        key=b"chat/%d" % caller, value=b"%d" % number, request_id=request_id
                     )
                     answers = set()
                     while len(answers) < 2:  # once more even where it was answered
@@ -136,7 +136,7 @@ def test_writes_with_keys_are_applied_once_while_two_leaders_die(tmp_path: Path)
             await asyncio.gather(kill(), *map(write, range(callers)))
             async with cluster.client() as client:
                 for caller in range(callers):
-                    found = (await client.kv.get(b"%d" % caller)).kv
+                    found = (await client.kv.get(b"chat/%d" % caller)).kv
                     assert found is not None
                     assert (int(found.value), found.version) == (each, each)
 

@@ -23,7 +23,7 @@ async def queue(client: Client, device_id: str = "phone") -> Queue:
 
 def test_a_message_that_is_sent_through_every_node_at_once_is_one_message(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, AsyncExitStack() as stack:
+        async with Cluster(tmp_path, auth=True) as cluster, AsyncExitStack() as stack:
             nodes = cluster.node_ids
             clients = [await stack.enter_async_context(cluster.client(node_id)) for node_id in nodes]
             for device_id in ("phone", "laptop"):
@@ -44,7 +44,10 @@ def test_a_message_that_is_sent_through_every_node_at_once_is_one_message(tmp_pa
 
 def test_time_passes_for_messages_through_the_leader(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client(*await cluster.followers()) as client:
+        async with (
+            Cluster(tmp_path, auth=True) as cluster,
+            cluster.client(*await cluster.followers()) as client,
+        ):
             await client.sessions.register_device("bob", "phone")
             soon = datetime.now(UTC) + timedelta(seconds=1.5)
             await client.messages.send("ada", to="bob", text="later", deliver_time=soon)
@@ -68,7 +71,7 @@ def test_time_passes_for_messages_through_the_leader(tmp_path: Path) -> None:
 
 def test_no_message_is_lost_or_doubled_when_all_nodes_are_killed(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
             await client.sessions.register_device("bob", "phone")
             accepted: set[str] = set()
             under_way = asyncio.Event()

@@ -18,7 +18,7 @@ OF_EACH = 100
 
 def test_a_thousand_callers_get_a_thousand_prekeys(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster:
+        async with Cluster(tmp_path, auth=True) as cluster:
             clients = [cluster.client(*_rotated(cluster.node_ids, first)) for first in range(3)]
             one_time = [Prekey(number, b"%d" % number) for number in range(1, OF_EACH + 1)]
             for user in USERS:

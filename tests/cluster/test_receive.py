@@ -12,7 +12,7 @@ import pytest
 from kvraft.client import Aborted, Client, ContentType, OutgoingMessage, SendResult
 from kvraft.client.wire import links
 from tests.cluster.fronts import Reach, either_way
-from tests.cluster.harness import PATIENCE_S, Cluster, eventually
+from tests.cluster.harness import PATIENCE_S, Cluster, eventually, tls_flags
 
 COUNT = 1_000
 TTL_S = 600.0
@@ -51,7 +51,7 @@ def test_a_receiver_leaves_a_leader_that_hangs(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(links, "CHANNEL_OPTIONS", tuple(no_pings.items()))
 
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as bob:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as bob:
             await bob.sessions.register_device("bob", "phone")
             messages = aiter(bob.messages.receive("bob", "phone", ttl_s=TTL_S))
             leader = await cluster.leader()
@@ -77,7 +77,7 @@ def test_a_receiver_leaves_a_leader_that_hangs(tmp_path: Path, monkeypatch: pyte
 @pytest.mark.slow
 def test_an_offline_user_gets_everything_in_order_on_each_device(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as alice:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as alice:
             for device_id in ("phone", "laptop"):
                 await alice.sessions.register_device("bob", device_id)
             await send(alice)
@@ -97,10 +97,14 @@ def test_an_offline_user_gets_everything_in_order_on_each_device(tmp_path: Path)
 @either_way
 def test_a_leader_that_is_killed_costs_no_message_and_brings_none_back(tmp_path: Path, reach: Reach) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, AsyncExitStack() as stack:
-            endpoints = stack.enter_context(reach(cluster.endpoints))
+        async with Cluster(tmp_path, auth=True) as cluster, AsyncExitStack() as stack:
+            endpoints = stack.enter_context(reach(cluster.endpoints, *tls_flags(cluster.tls)))
+            tls = cluster.tls if endpoints == cluster.endpoints else None
             alice, bob = [
-                await stack.enter_async_context(Client(endpoints, timeout_s=PATIENCE_S)) for _ in range(2)
+                await stack.enter_async_context(
+                    Client(endpoints, tls=tls, token=cluster.service_token, timeout_s=PATIENCE_S)
+                )
+                for _ in range(2)
             ]
             await alice.sessions.register_device("bob", "phone")
             await send(alice)
@@ -132,7 +136,7 @@ def test_a_leader_that_is_killed_costs_no_message_and_brings_none_back(tmp_path:
 def test_a_second_connection_of_the_device_ends_the_first(tmp_path: Path) -> None:
     async def story() -> None:
         async with (
-            Cluster(tmp_path, nodes=1) as cluster,
+            Cluster(tmp_path, nodes=1, auth=True) as cluster,
             cluster.client() as first,
             cluster.client() as second,
         ):
@@ -163,7 +167,11 @@ def test_a_second_connection_of_the_device_ends_the_first(tmp_path: Path) -> Non
 @pytest.mark.slow
 def test_ephemeral_messages_reach_who_is_connected_now(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as alice, cluster.client() as bob:
+        async with (
+            Cluster(tmp_path, auth=True) as cluster,
+            cluster.client() as alice,
+            cluster.client() as bob,
+        ):
             await alice.sessions.register_device("bob", "phone")
             typing = {"to": "bob", "text": "is typing", "ephemeral": True, "for_service": True}
             sent = await alice.messages.send("alice", **typing)

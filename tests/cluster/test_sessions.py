@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.client import Client, SessionEventKind
+from kvraft.client import Client, SessionEventKind, TlsFiles
 from tests.cluster.harness import PATIENCE_S, Cluster
 
 pytestmark = pytest.mark.slow
@@ -41,10 +41,19 @@ class Ends:
                 return
 
 
-async def connect_everybody(endpoints: str) -> tuple[int, int]:
+async def connect_everybody(cluster: Cluster) -> tuple[int, int]:
     """A gateway that opens all sessions and then dies: the lease, and the revision after the last session."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", GATEWAY, endpoints), cwd=ROOT, stdout=asyncio.subprocess.PIPE
+        *(
+            sys.executable,
+            "-c",
+            GATEWAY,
+            cluster.endpoints,
+            cluster.service_token,
+            cluster.tls.ca_file.parent,
+        ),
+        cwd=ROOT,
+        stdout=asyncio.subprocess.PIPE,
     )
     assert process.stdout is not None
     line = await process.stdout.readline()
@@ -57,13 +66,18 @@ async def connect_everybody(endpoints: str) -> tuple[int, int]:
 GATEWAY = """
 import asyncio, sys
 from tests.cluster.test_sessions import hold_everybody
-asyncio.run(hold_everybody(sys.argv[1]))
+asyncio.run(hold_everybody(*sys.argv[1:]))
 """
 
 
-async def hold_everybody(endpoints: str) -> None:
+async def hold_everybody(endpoints: str, token: str, certs: str) -> None:
     """In a process of its own: opens all sessions, prints the lease and the last epoch, and keeps them."""
-    client = Client(endpoints, timeout_s=PATIENCE_S)
+    tls = TlsFiles(
+        ca_file=Path(certs, "ca.pem"),
+        cert_file=Path(certs, "client.pem"),
+        key_file=Path(certs, "client-key.pem"),
+    )
+    client = Client(endpoints, tls=tls, token=token, timeout_s=PATIENCE_S)
     gateway = client.sessions.gateway("10.0.0.7:443", ttl_s=TTL_S)
     await gateway.begin()
     epoch = 0
@@ -79,13 +93,13 @@ async def hold_everybody(endpoints: str) -> None:
 
 def test_thousands_of_sessions_end_with_their_gateway_and_none_earlier(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
             for begin in range(0, SESSIONS, AT_ONCE):
                 users = USERS[begin : begin + AT_ONCE]
                 await asyncio.gather(*(client.sessions.register_device(each, "phone") for each in users))
 
             for leader_dies in (False, True):
-                lease_id, from_revision = await connect_everybody(cluster.endpoints)
+                lease_id, from_revision = await connect_everybody(cluster)
                 ends = Ends()
                 async with cluster.client(*await cluster.followers()) as watcher:
                     watching = asyncio.create_task(ends.watch(watcher, lease_id, from_revision))

@@ -33,12 +33,13 @@ TTL_S = 600.0
 """Of the sessions: none ends because the machine is slow."""
 
 
-async def checked_rows(client: Client) -> int:
+async def checked_rows(cluster: Cluster) -> int:
     """How many rows of user data there are; none of them breaks a law."""
     rows = 0
-    async for step in client.admin.check():
-        assert step.findings == ()
-        rows = step.checked_rows
+    async with cluster.admin() as client:
+        async for step in client.admin.check():
+            assert step.findings == ()
+            rows = step.checked_rows
     return rows
 
 
@@ -70,12 +71,16 @@ async def read(client: Client, session: Session) -> list[str]:
 
 def test_a_large_group_reads_everything_in_the_same_order_and_it_is_stored_once(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client, AsyncExitStack() as stack:
+        async with (
+            Cluster(tmp_path, auth=True) as cluster,
+            cluster.client() as client,
+            AsyncExitStack() as stack,
+        ):
             clients = [await stack.enter_async_context(cluster.client(each)) for each in cluster.node_ids]
             devices = [(user_id, device_id) for user_id in MEMBERS for device_id in DEVICES]
             await asyncio.gather(*(client.sessions.register_device(*device) for device in devices))
             await client.groups.create("g", MEMBERS[0], member_ids=MEMBERS[1:])
-            before, stored_before = await checked_rows(client), await stored_bytes(cluster)
+            before, stored_before = await checked_rows(cluster), await stored_bytes(cluster)
 
             written = await asyncio.gather(
                 *(
@@ -101,7 +106,7 @@ def test_a_large_group_reads_everything_in_the_same_order_and_it_is_stored_once(
             # due; and of each slot the row that says when its first queue is. No body is: nothing refers to
             # any, so the check would have found it.
             slots = {keys.slot_of_row(keys.due_key(0, *device)) for device in devices}
-            assert await checked_rows(client) == before + MESSAGES + 2 * len(devices) + len(slots)
+            assert await checked_rows(cluster) == before + MESSAGES + 2 * len(devices) + len(slots)
             assert [queue async for queue in client.messages.all_queues(only_nonempty=True)] == []
             await cluster.assert_equal_states()
 
@@ -153,7 +158,11 @@ class WhatASenderIsTold:
 
 def test_who_is_blocked_is_not_heard_and_cannot_tell(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client, AsyncExitStack() as stack:
+        async with (
+            Cluster(tmp_path, auth=True) as cluster,
+            cluster.client() as client,
+            AsyncExitStack() as stack,
+        ):
             for user_id in ("ann", "bob", "eve"):
                 await client.sessions.register_device(user_id, "phone")
             await client.groups.create("g", "ann", member_ids=["bob", "eve"])
@@ -171,7 +180,7 @@ def test_who_is_blocked_is_not_heard_and_cannot_tell(tmp_path: Path) -> None:
                 leader = await cluster.leader()
                 for node_id in (leader, *await cluster.followers()):
                     address = cluster.members[node_id].client_address
-                    channel = await stack.enter_async_context(grpc.aio.insecure_channel(address))
+                    channel = await stack.enter_async_context(cluster.channel(address))
                     anns = await WhatASenderIsTold(channel, "ann").everything(node_id)
                     assert await WhatASenderIsTold(channel, "eve").everything(node_id) == anns
                     refused = [isinstance(each, tuple) for each in anns]
@@ -199,7 +208,7 @@ def test_who_is_blocked_is_not_heard_and_cannot_tell(tmp_path: Path) -> None:
             for viewer_id, is_online in (("ann", True), ("eve", False)):
                 (presence,) = (await client.sessions.presence(viewer_id, ["bob"])).presences
                 assert (presence.online, presence.last_seen_day) == (is_online, None)
-            assert await checked_rows(client) > 0
+            assert await checked_rows(cluster) > 0
             await cluster.assert_equal_states()
 
     asyncio.run(story())
@@ -211,7 +220,7 @@ def test_everything_killed_at_once_costs_no_message_and_brings_no_acknowledged_o
     count, killed_at = 1_000, 450
 
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as alice:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as alice:
             await alice.sessions.register_device("bob", "phone")
             messages = [
                 OutgoingMessage(sender_id="alice", to="bob", text=str(number), message_id=str(number))
@@ -253,7 +262,7 @@ def test_everything_killed_at_once_costs_no_message_and_brings_no_acknowledged_o
             assert tally([str(number) for number in range(first, count + 1)], got).is_exact
             queue = (await alice.messages.queue("bob", "phone")).queue
             assert (queue.next_seq, queue.acked, queue.live) == (count + 1, count, 0)
-            assert await checked_rows(alice) > 0
+            assert await checked_rows(cluster) > 0
             await gateway.end()
             await cluster.assert_equal_states()
 
