@@ -12,7 +12,6 @@ import click
 
 from kvraft.addresses import is_loopback, parse_address
 from kvraft.config_values import LogFormat, LogLevel
-from kvraft.limits import REQUEST_BYTES_MAX
 from kvraft.logs import configure_logs
 from kvraft.tls.files import TlsFiles
 from kvraft.usage import refuse
@@ -136,14 +135,3 @@ def is_foreign(request: Request, origins: Collection[str] = ()) -> bool:
     if site is not None:
         return site not in ("same-origin", "none")
     return origin not in (None, f"{request.url.scheme}://{request.url.netloc}")
-
-
-async def body_of(request: Request, size_bytes_max: int = REQUEST_BYTES_MAX) -> bytes | None:
-    """Returns what a request carries; None: it is more than is taken."""
-    parts, size_bytes = [], 0
-    async for part in request.stream():
-        size_bytes += len(part)
-        if size_bytes > size_bytes_max:
-            return None
-        parts.append(part)
-    return b"".join(parts)

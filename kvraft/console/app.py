@@ -27,13 +27,19 @@ from kvraft.client import KvraftError, Unauthenticated
 from kvraft.console import pages  # noqa: F401 - fills the table
 from kvraft.console.asked import Asked, link, read_pairs
 from kvraft.console.filters import FILTERS
-from kvraft.console.guard import Guard
+from kvraft.console.guard import UPLOAD, Guard
 from kvraft.console.table import ACTIONS, PAGES, Page
 from kvraft.console.visitors import Visitors
+from kvraft.errors import RequestError
+from kvraft.gateway.budget import Upload
+from kvraft.gateway.parsing import TRIVIAL_BYTES_MAX, off_loop
 from kvraft.gateway.problems import problem_of
-from kvraft.web import WebSettings, body_of
+from kvraft.limits import REQUEST_BYTES_MAX
+from kvraft.web import WebSettings
 
 HERE = Path(__file__).parent
+_LOGIN_BYTES_MAX = 64 << 10
+_QUEUE_TIMEOUT_S = 10.0
 
 
 class Console:
@@ -66,7 +72,9 @@ class Console:
                 Route("/logout", self._log_out, methods=["POST"]),
                 Mount("/static", StaticFiles(directory=HERE / "static")),
             ],
-            exception_handlers=dict.fromkeys((KvraftError, HTTPException, ValueError, Exception), self._tell),
+            exception_handlers=dict.fromkeys(
+                (KvraftError, RequestError, HTTPException, ValueError, Exception), self._tell
+            ),
             lifespan=self._live,
         )
 
@@ -122,14 +130,12 @@ class Console:
         cookie = request.cookies.get(_cookie_name(request)) or secrets.token_urlsafe()
         is_live = "x-live" in request.headers
         visitor = self._visitors.find(cookie, is_active=not is_live)
-        body = await body_of(request)
-        if body is None:
-            raise HTTPException(413)
         me = await visitor.client.auth.who_am_i()
         if me.enabled and not visitor.is_logged_in:
             # The console may have a certificate to reach the nodes with. Its rights are nobody's.
             raise Unauthenticated("log in", reason="CREDENTIALS_MISSING")
-        request.state.asked = asked = Asked(visitor, me, cookie, _address(request), body, is_live=is_live)
+        form = await _form(request, REQUEST_BYTES_MAX)
+        request.state.asked = asked = Asked(visitor, me, cookie, _address(request), form, is_live=is_live)
         return asked
 
     async def _render(
@@ -150,7 +156,7 @@ class Console:
         status, text = 500, "The console failed; its log says why."
         if isinstance(error, HTTPException):
             status, text = error.status_code, error.detail
-        elif isinstance(error, KvraftError):
+        elif isinstance(error, KvraftError | RequestError):
             status, text = problem_of(error).status, str(error)
         elif isinstance(error, ValueError):
             status, text = 400, str(error)
@@ -162,7 +168,7 @@ class Console:
     async def _log_in(self, request: Request) -> Response:
         problem, following = "", request.query_params.get("next", "/")
         if request.method == "POST":
-            form = read_pairs((await body_of(request) or b"").decode(errors="replace"))
+            form = await _form(request, _LOGIN_BYTES_MAX)
             try:
                 cookie = await self._visitors.log_in(form.get("token", "").strip())
             except (KvraftError, ValueError) as error:
@@ -181,6 +187,16 @@ class Console:
         response = RedirectResponse("/login", 303)
         response.delete_cookie(_cookie_name(request), secure=request.url.scheme == "https")
         return response
+
+
+async def _form(request: Request, size_bytes_max: int) -> dict[str, str]:
+    """Reads the body within the memory budget. Raises RequestError, ValueError."""
+    upload: Upload = request.scope[UPLOAD]
+    text = (await upload.read_all(size_bytes_max)).decode("ascii", "replace")
+    if len(text) <= TRIVIAL_BYTES_MAX:
+        return read_pairs(text)
+    await upload.wait_for_turn(_QUEUE_TIMEOUT_S)
+    return await off_loop(read_pairs, text)
 
 
 def _address(request: Request) -> str:

@@ -7,14 +7,23 @@ from urllib.parse import parse_qsl, quote
 from starlette.exceptions import HTTPException
 
 from kvraft.client import Client, Grant, WhoAmIResult
+from kvraft.console.values import shown
 from kvraft.console.visitors import Visitor
+from kvraft.limits import KEY_BYTES_MAX
 
 
 class Asked:
     """Who asks, and for what. Keys are bytes, and arrive as they were written into a link."""
 
     def __init__(
-        self, visitor: Visitor, me: WhoAmIResult, cookie: str, url: str, form: bytes, *, is_live: bool
+        self,
+        visitor: Visitor,
+        me: WhoAmIResult,
+        cookie: str,
+        url: str,
+        form: dict[str, str],
+        *,
+        is_live: bool,
     ) -> None:
         """`url`: path and query. What it says wins over the form. `is_live`: only those parts of the page are
         wanted that change by themselves."""
@@ -24,7 +33,7 @@ class Asked:
         self.url = url
         self.is_live = is_live
         self._allowed: dict[Grant, bool] = {}
-        self._values = read_pairs(form.decode("ascii", "replace")) | read_pairs(url.partition("?")[2])
+        self._values = form | read_pairs(url.partition("?")[2])
 
     @property
     def client(self) -> Client:
@@ -41,8 +50,15 @@ class Asked:
         return self.data(name, default.encode()).decode(errors="replace")
 
     def data(self, name: str, default: bytes = b"") -> bytes:
+        """A text field cannot hold every byte. It shows its initial value escaped, and the form sends the
+        original as `NAME_hex`, which replaces that text again."""
         value = self._values.get(name)
-        return default if value is None else value.encode("utf-8", "surrogateescape")
+        if value is None:
+            return default
+        original = bytes.fromhex(self._values.get(f"{name}_hex", ""))
+        if len(original) > KEY_BYTES_MAX or not value.startswith(shown(original)):
+            original = b""
+        return original + value.removeprefix(shown(original)).encode("utf-8", "surrogateescape")
 
     def number(self, name: str) -> int:
         """0 if it is not given. Raises HTTPException."""

@@ -7,6 +7,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import HTMLResponse, PlainTextResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from kvraft.gateway.budget import Budget, Upload
 from kvraft.web import is_foreign
 from kvraft.wire.status import unexpected
 
@@ -19,6 +20,9 @@ _HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-cache",
 }
+UPLOAD = "kvraft.upload"
+"""The scope key of a request's `Upload`."""
+_BUFFERED_BYTES_MAX = 32 << 20
 _LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
 
 
@@ -29,6 +33,7 @@ class Guard:
         """`is_local`: it is for this machine alone, and known by no other name."""
         self._app = app
         self._is_local = is_local
+        self._budget = Budget(_BUFFERED_BYTES_MAX)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -49,7 +54,8 @@ class Guard:
             # Somebody has followed a link from elsewhere, and the browser does not show it their cookie yet.
             app = HTMLResponse('<!doctype html><meta http-equiv="refresh" content="0">')
         try:
-            await app(scope, receive, send_guarded)
+            with Upload(self._budget, receive) as scope[UPLOAD]:
+                await app(scope, receive, send_guarded)
         except ClientDisconnect:
             pass
         except Exception as error:  # noqa: BLE001 - whatever it is, its text must not reach the log

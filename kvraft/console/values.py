@@ -12,11 +12,17 @@ from collections.abc import Callable
 from difflib import unified_diff
 from typing import NamedTuple
 
+from kvraft.client import InvalidArgument
+from kvraft.gateway.parsing import check_json
+from kvraft.limits import REQUEST_BYTES_MAX
+
 _BYTES_PER_LINE = 16
 _LINES_COMPARED_MAX = 2_000
 """To compare takes time by the square of them."""
-_JSON_TOKEN = re.compile(r'("(?:[^"\\]|\\.)*")|\s+')
+_JSON_TOKEN = re.compile(r'("(?:[^"\\]++|\\.)*+")|\s+')
 _LINE_END = re.compile("\r\n?|\n")
+_INVISIBLE_SPACE = re.compile(r"^ | $|(?<= ) ")
+_LOOKS_ESCAPED = re.compile(rb"\\(?=[xuU][0-9a-f]{2})")
 _CONTROL = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
 
@@ -40,17 +46,28 @@ def _read_text(text: str) -> bytes:
     return text.replace("\r\n", "\n").encode()
 
 
+def _parse_json(text: str) -> object:
+    try:
+        check_json(text.encode())
+    except InvalidArgument:
+        raise ValueError("it holds too many values; edit it as text") from None
+    return json.loads(text)
+
+
 def _show_json(value: bytes) -> str:
     text = _show_text(value)
-    found = json.loads(text)
-    shown = json.dumps(found, indent=2, ensure_ascii=False)
+    found, shown = _parse_json(text), ""
+    for part in json.JSONEncoder(indent=2, ensure_ascii=False).iterencode(found):
+        shown += part
+        if len(shown) > REQUEST_BYTES_MAX:
+            raise ValueError("it is nested too deeply to be indented")
     if not isinstance(found, dict | list) or _without_spaces(shown) != _without_spaces(text):
         raise ValueError("something else than spaces would be written in another way")
     return shown
 
 
 def _read_json(text: str) -> bytes:
-    json.loads(text)
+    _parse_json(text)
     return _without_spaces(text).encode()
 
 
@@ -71,10 +88,13 @@ FORMS = {
 }
 
 
-def shown(data: bytes) -> str:
-    """Returns bytes in a line, with what cannot be seen escaped."""
-    text = data.decode(errors="backslashreplace")
-    return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+def shown(name: bytes | str) -> str:
+    """Returns a key or id on one line. Invisible characters, including spaces that HTML drops, are
+    escaped."""
+    data = name.encode() if isinstance(name, str) else name
+    text = _LOOKS_ESCAPED.sub(rb"\\x5c", data).decode(errors="backslashreplace")
+    text = "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+    return _INVISIBLE_SPACE.sub(r"\\x20", text)
 
 
 def shown_as(value: bytes) -> dict[str, str]:

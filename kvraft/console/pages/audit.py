@@ -33,7 +33,7 @@ async def search(
 @page("/audit", "Audit")
 async def audit(asked: Asked) -> Mapping[str, object]:
     """The newest entries first."""
-    user, who, what = asked.text("user").strip(), asked.text("who").strip(), asked.text("what")
+    user, who, what = asked.text("user"), asked.text("who"), asked.text("what")
     digest = hashlib.sha256(user.encode()).digest()
     checked, broken = None, None
     if asked.text("verify"):

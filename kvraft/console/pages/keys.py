@@ -13,6 +13,8 @@ from kvraft.console.asked import Asked, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 from kvraft.console.values import FORMS, difference, shown, shown_as
+from kvraft.gateway.parsing import off_loop
+from kvraft.limits import VALUE_BYTES_MAX
 
 ROWS = 50
 DELETED_AT_ONCE = 500
@@ -75,7 +77,7 @@ async def key(asked: Asked) -> Mapping[str, object]:
     """A value, to be looked at and edited."""
     name = asked.data("key")
     kv = (await asked.client.kv.get(name)).kv
-    forms = shown_as(b"" if kv is None else kv.value)
+    forms = await off_loop(shown_as, b"" if kv is None else kv.value)
     form = asked.text("as", next(iter(forms)))
     if form not in forms:
         raise HTTPException(400, f"this value cannot be shown as {form}")
@@ -101,9 +103,12 @@ async def put_key(asked: Asked) -> Plan:
     title, back = f"Save {shown(name)}", link("/key", key=name)
     fields = {"as": form, "value": asked.text("value"), "revision": asked.text("revision")}
     try:
-        value = FORMS[form].read(fields["value"])
+        value = await off_loop(FORMS[form].read, fields["value"])
     except (ValueError, RecursionError) as error:
         warning = f"This is not {form}: {error}"
+        return Plan(title=title, effects=(), warning=warning, do=None, back=back, fields=fields)
+    if len(value) > VALUE_BYTES_MAX:
+        warning = f"The value has {len(value):,} bytes; the limit is {VALUE_BYTES_MAX:,}."
         return Plan(title=title, effects=(), warning=warning, do=None, back=back, fields=fields)
     kv = (await asked.client.kv.get(name)).kv
     seen, before = (0, b"") if kv is None else (kv.mod_revision, kv.value)
@@ -115,7 +120,7 @@ async def put_key(asked: Asked) -> Plan:
     warning = ""
     if asked.number("revision") != seen:
         warning = "Somebody else has changed it since you began. This is how yours differs from theirs."
-    old, new = shown_as(before), shown_as(value)
+    old, new = await off_loop(shown_as, before), await off_loop(shown_as, value)
     common = next(each for each in (form, *FORMS) if each in old and each in new)
 
     async def do() -> str | None:
@@ -132,7 +137,7 @@ async def put_key(asked: Asked) -> Plan:
         back=back,
         seen=seen,
         fields=fields | {"revision": str(seen)},
-        difference=difference(old[common], new[common]),
+        difference=await off_loop(difference, old[common], new[common]),
     )
 
 

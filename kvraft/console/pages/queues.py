@@ -12,6 +12,7 @@ from kvraft.client.listing import PAGE_SIZE
 from kvraft.console.asked import Asked, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
+from kvraft.console.values import shown
 
 ROWS = 50
 READS = 20
@@ -92,7 +93,7 @@ async def purge_queue(asked: Asked) -> Plan:
         return f"{purged.purged + purged.unscheduled:,} messages are gone."
 
     return Plan(
-        title=f"Purge the queue of {user}'s {device}",
+        title=f"Purge the queue of {shown(user)}'s {shown(device)}",
         effects=(
             f"{found.live:,} messages and {found.scheduled:,} scheduled ones are deleted, undelivered.",
             "Messages that come in the meantime are deleted too. Dead letters stay.",
@@ -100,7 +101,7 @@ async def purge_queue(asked: Asked) -> Plan:
         do=do,
         back=link("/queue", user=user, device=device),
         seen=(await asked.client.sessions.list_devices(user)).device_set_revision,
-        typed=user,
+        typed=shown(user),
     )
 
 
@@ -116,7 +117,7 @@ async def redrive_dead_letters(asked: Asked) -> Plan:
         return f"{done.redriven:,} messages are queued again.{left}"
 
     return Plan(
-        title=f"Redrive the dead letters of {user}'s {device}",
+        title=f"Redrive the dead letters of {shown(user)}'s {shown(device)}",
         effects=(f"{found.dead_letters:,} messages go back to the end of the queue, with new numbers.",),
         do=do,
         back=link("/queue", user=user, device=device),

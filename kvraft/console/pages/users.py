@@ -9,6 +9,7 @@ from kvraft.console.asked import Asked, link
 from kvraft.console.pages.queues import changes_user
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
+from kvraft.console.values import shown
 
 NAMED_MAX = 100
 """Contacts, and blocked users, that are named. All are counted."""
@@ -17,7 +18,7 @@ NAMED_MAX = 100
 @page("/user", "Users")
 async def user(asked: Asked) -> Mapping[str, object]:
     """One of them: the cluster has no list of all."""
-    name, client = asked.text("user").strip(), asked.client
+    name, client = asked.text("user"), asked.client
     if not name:
         return {"user": "", "devices": None}
     try:
@@ -51,7 +52,7 @@ async def revoke_sessions(asked: Asked) -> Plan:
         return f"{revoked.closed_sessions} sessions are closed, and no token from before is accepted."
 
     return Plan(
-        title=f"Log out {name} everywhere",
+        title=f"Log out {shown(name)} everywhere",
         effects=(
             f"{len(sessions)} of {len(devices.devices)} devices are connected, and lose their sessions.",
             "Tokens that were signed for this user until now are not accepted any more. Messages stay.",
@@ -82,7 +83,7 @@ async def erase_user(asked: Asked) -> Plan:
         )
 
     return Plan(
-        title=f"Erase {name}",
+        title=f"Erase {shown(name)}",
         effects=(
             f"{len(devices.devices)} devices, {waiting:,} messages that wait for them, contacts, blocks and "
             "memberships of groups are deleted for ever.",
@@ -91,6 +92,6 @@ async def erase_user(asked: Asked) -> Plan:
         do=do,
         back="/tasks",
         seen=devices.device_set_revision,
-        typed=name,
+        typed=shown(name),
         asks={"note": "Who asks, and why (for the audit entry)"},
     )
