@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kvraft.copyable import Copyable
+from kvraft.reasons import DOMAIN as DOMAIN  # noqa: PLC0414 - public since 0.1.0
 from kvraft.reasons import Applied, Reason
 
 _OUTCOMES: Mapping[Applied, str] = {
@@ -26,6 +27,8 @@ class RequestError(Copyable):
         *,
         field: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        applied: Applied | None = None,
+        retry_after_ms: int | None = None,
     ) -> None:
         super().__init__(message)
         self.reason = reason
@@ -33,6 +36,9 @@ class RequestError(Copyable):
         """What of the request is refused; the message goes on behind its name. Empty: all of it."""
         self.metadata = dict(metadata or {})
         """What a program may want to know besides, by name."""
+        self.retry_after_ms = retry_after_ms or reason.retry_after_ms or None
+        self.applied: Applied = applied or reason.applied
+        """Whether the request changed anything."""
 
     @classmethod
     def of(
@@ -47,10 +53,10 @@ class RequestError(Copyable):
         parts = (what or reason.what, _OUTCOMES[reason.applied], reason.advice)
         return cls(reason, "; ".join(filter(None, parts)), field=field, metadata=metadata)
 
-    @property
-    def applied(self) -> Applied:
-        """Whether the request changed anything."""
-        return self.reason.applied
+    def in_doubt(self) -> RequestError:
+        """Returns this error with `applied` unknown, for a stream that ends with writes in flight."""
+        message = str(self).replace(_OUTCOMES["no"], _OUTCOMES["unknown"])
+        return RequestError(self.reason, message, field=self.field, metadata=self.metadata, applied="unknown")
 
 
 def no_leader(waited_ms: int) -> RequestError:
@@ -84,7 +90,13 @@ def refused_by_leader() -> RequestError:
     )
 
 
-def no_space(node_id: int) -> RequestError:
+def answer_too_large() -> RequestError:
+    return RequestError.of(Reason.ANSWER_TOO_LARGE)
+
+
+def no_space(node_id: int = 0) -> RequestError:
+    if not node_id:
+        return RequestError.of(Reason.NO_SPACE)
     return RequestError.of(
         Reason.NO_SPACE,
         f"node {node_id} is nearly full, so writes that grow the state are refused",

@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 
+from kvraft import text_files
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.storage.data_directory import fsync_directory
@@ -40,11 +41,16 @@ class ErasureList:
             return None
         return status.st_ino, status.st_size, status.st_mtime_ns
 
+    def _lines(self) -> list[bytes]:
+        with self.path.open("rb") as file:
+            lines = [line.strip() for line in text_files.stream_lines(file, str(self.path))]
+        return [line.encode(errors="replace") for line in lines if line]
+
     def note(self, entries: Iterable[admin_pb2.AuditEntry]) -> int:
         """Adds those erasures that are not in the list, and leaves out lines that are not whole, of which it
         returns the number. The list is written anew beside the old one, so a full disk leaves the old one;
         should two nodes do it at a time, who comes first does it again."""
-        before = self.path.read_bytes().splitlines() if self.path.exists() else []
+        before = self._lines() if self.path.exists() else []
         whole = [line for line in before if _is_whole(line)]
         lines = list(dict.fromkeys([*whole, *map(_line, entries)]))
         if lines == before:
@@ -63,9 +69,13 @@ def erased_after(file: Path, backup: Backup) -> set[bytes]:
     audit export`. Raises BackupError, OSError."""
     now = datetime.now(UTC)
     found = set()
-    for number, line in enumerate(file.read_bytes().splitlines(), 1):
+    try:
+        lines = list(text_files.read_lines(file))
+    except text_files.TextFileError as error:
+        raise BackupError(str(error)) from None
+    for number, line in lines:
         try:
-            time, revision, user = _read(line)
+            time, revision, user = _read(line.encode())
         except (ValueError, KeyError, TypeError):
             raise BackupError(
                 f"line {number} of {file} is not whole, or none of `kvctl audit export`. Take it out, and if "

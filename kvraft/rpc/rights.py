@@ -95,6 +95,8 @@ class Rights:
         if access not in _ACCESS_WORDS:
             raise RequestError.of(Reason.FORBIDDEN)
         if operation.resource:
+            if operation.name == "ListAuditEntries" and self._may_use(_READ, operation_pb2.RESOURCE_ALL_DATA):
+                return  # a backup contains the audit log, and a restore needs its erasure entries
             if not self._may_use(access, operation.resource):
                 raise self._forbidden(access, _words(operation.resource))
             return

@@ -43,16 +43,20 @@ class Principal(_message.Message):
     def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., operations_per_second: _Optional[int] = ...) -> None: ...
 
 class Issuer(_message.Message):
-    __slots__ = ("name", "audience", "jwks", "operations_per_second")
+    __slots__ = ("name", "audience", "jwks", "operations_per_second", "jwks_url", "audience_claim")
     NAME_FIELD_NUMBER: _ClassVar[int]
     AUDIENCE_FIELD_NUMBER: _ClassVar[int]
     JWKS_FIELD_NUMBER: _ClassVar[int]
     OPERATIONS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
+    JWKS_URL_FIELD_NUMBER: _ClassVar[int]
+    AUDIENCE_CLAIM_FIELD_NUMBER: _ClassVar[int]
     name: str
     audience: str
     jwks: str
     operations_per_second: int
-    def __init__(self, name: _Optional[str] = ..., audience: _Optional[str] = ..., jwks: _Optional[str] = ..., operations_per_second: _Optional[int] = ...) -> None: ...
+    jwks_url: str
+    audience_claim: str
+    def __init__(self, name: _Optional[str] = ..., audience: _Optional[str] = ..., jwks: _Optional[str] = ..., operations_per_second: _Optional[int] = ..., jwks_url: _Optional[str] = ..., audience_claim: _Optional[str] = ...) -> None: ...
 
 class Token(_message.Message):
     __slots__ = ("token_id", "principal", "create_time", "expire_time", "note")
@@ -229,12 +233,14 @@ class DeleteTokenResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class UpdateIssuerRequest(_message.Message):
-    __slots__ = ("issuer", "request_id")
+    __slots__ = ("issuer", "request_id", "expected")
     ISSUER_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_FIELD_NUMBER: _ClassVar[int]
     issuer: Issuer
     request_id: _common_pb2.RequestId
-    def __init__(self, issuer: _Optional[_Union[Issuer, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    expected: Issuer
+    def __init__(self, issuer: _Optional[_Union[Issuer, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., expected: _Optional[_Union[Issuer, _Mapping]] = ...) -> None: ...
 
 class UpdateIssuerResponse(_message.Message):
     __slots__ = ("header",)

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AuthServiceStub:
-    """Roles, principals and their tokens; served by every node. Changes count on a node as soon as it
-    has applied them, within a second also for streams that are open.
+    """Roles, principals and their tokens; served by every node. A change takes effect on a node as
+    soon as the node has applied it, also on open streams.
     """
 
     def __init__(self, channel):
@@ -99,8 +99,8 @@ class AuthServiceStub:
 
 
 class AuthServiceServicer:
-    """Roles, principals and their tokens; served by every node. Changes count on a node as soon as it
-    has applied them, within a second also for streams that are open.
+    """Roles, principals and their tokens; served by every node. A change takes effect on a node as
+    soon as the node has applied it, also on open streams.
     """
 
     def WhoAmI(self, request, context):
@@ -262,8 +262,8 @@ def add_AuthServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AuthService:
-    """Roles, principals and their tokens; served by every node. Changes count on a node as soon as it
-    has applied them, within a second also for streams that are open.
+    """Roles, principals and their tokens; served by every node. A change takes effect on a node as
+    soon as the node has applied it, also on open streams.
     """
 
     @staticmethod

@@ -139,6 +139,10 @@ class SessionServiceServicer:
         which tokens are not accepted any more, at the user or at that device. Streams that
         receive messages end with UNAUTHENTICATED and reason SESSION_REVOKED; queues are kept. An
         unknown user or device: NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
+
+        If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2),
+        and the response is delayed until the next whole second, so that any token issued after it is
+        valid. Streams authenticated by a revoked JWT end with RIGHTS_CHANGED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -48,9 +48,9 @@ def to_status(error: RequestError) -> grpc.Status:
             reason=error.reason.name, domain=DOMAIN, metadata={**error.metadata, "applied": error.applied}
         )
     ]
-    if error.reason.retry_after_ms:
+    if error.retry_after_ms:
         delay = duration_pb2.Duration()
-        delay.FromMilliseconds(error.reason.retry_after_ms)
+        delay.FromMilliseconds(error.retry_after_ms)
         details.append(error_details_pb2.RetryInfo(retry_delay=delay))
     if error.field is not None:
         violation = error_details_pb2.BadRequest.FieldViolation(field=error.field, description=str(error))
@@ -60,8 +60,8 @@ def to_status(error: RequestError) -> grpc.Status:
         box.Pack(detail)
     code = code_number(error.reason)
     status = rpc_status.to_status(status_pb2.Status(code=code, message=str(error), details=packed))
-    if error.reason.retry_after_ms:
+    if error.retry_after_ms:
         # gRPC's own retries do not read RetryInfo, but this.
-        pause = ("grpc-retry-pushback-ms", str(error.reason.retry_after_ms))
+        pause = ("grpc-retry-pushback-ms", str(error.retry_after_ms))
         status = status._replace(trailing_metadata=(*status.trailing_metadata, pause))
     return cast(grpc.Status, status)

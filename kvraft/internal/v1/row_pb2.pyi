@@ -16,6 +16,25 @@ class AuthRow(_message.Message):
     revision: int
     def __init__(self, enabled: _Optional[bool] = ..., revision: _Optional[int] = ...) -> None: ...
 
+class RevocationRow(_message.Message):
+    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices")
+    class Device(_message.Message):
+        __slots__ = ("digest", "time_ms")
+        DIGEST_FIELD_NUMBER: _ClassVar[int]
+        TIME_MS_FIELD_NUMBER: _ClassVar[int]
+        digest: bytes
+        time_ms: int
+        def __init__(self, digest: _Optional[bytes] = ..., time_ms: _Optional[int] = ...) -> None: ...
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    WRITE_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    USER_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    DEVICES_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    write_time_ms: int
+    user_time_ms: int
+    devices: _containers.RepeatedCompositeFieldContainer[RevocationRow.Device]
+    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ...) -> None: ...
+
 class UserRow(_message.Message):
     __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups")
     DEVICES_FIELD_NUMBER: _ClassVar[int]

@@ -26,6 +26,7 @@ Where things are
     due, due_index                      what time does to queues, and where to look for it
     erasure, audit                      the end of a user, and what is remembered of it
     auth                                who may do what
+    revocations                         revoked JWTs, recorded until they expire
     check, queue_check, laws            looks for rows that break a law
 
 A command looks before it writes: it either fails without having changed a row, or does everything it is for.

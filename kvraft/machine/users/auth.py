@@ -18,9 +18,10 @@ from google.protobuf.message import Message
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.limits import DAY_MS, ISSUERS_MAX, PRINCIPALS_MAX, ROLES_MAX, TOKEN_DAYS_MAX, TOKENS_MAX
-from kvraft.machine.caller import Caller
+from kvraft.machine import features
+from kvraft.machine.caller import END_USER, NOBODY, Caller
 from kvraft.machine.results import Failed
-from kvraft.machine.users import audit, keys
+from kvraft.machine.users import audit, keys, revocations
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.space import ROW_WORK, UserSpace
 from kvraft.reasons import Reason
@@ -99,8 +100,13 @@ def rows(state: StateReader, of: tuple[bytes, bytes], message: type[RowT]) -> It
 
 
 def rights_changed(state: StateReader, caller: Caller) -> bool:
-    """Returns whether what a principal may do was changed after their command was let in."""
-    row = state.get(keys.rights_change_key(caller.name))
+    """Returns whether a caller's permissions changed after a node, possibly lagging, admitted the command."""
+    name = caller.name
+    if name.startswith(END_USER):
+        if revocations.find(state, name.removeprefix(END_USER)).revision > caller.rights_revision:
+            return True
+        name = END_USER  # one row covers all end users
+    row = state.get(keys.rights_change_key(name))
     return row is not None and _REVISION.unpack(row)[0] > caller.rights_revision
 
 
@@ -112,6 +118,7 @@ def enable(space: UserSpace, _: auth_pb2.EnableAuthRequest) -> auth_pb2.EnableAu
     """Lets rights count, if somebody is left who can change them."""
     if not _is_administered(space, space.state):
         return Failed(Reason.NO_ADMIN)
+    _fence(space, NOBODY.name)
     _changed(space, _Action.ACTION_ENABLE_AUTH, enabled=True)
     return auth_pb2.EnableAuthResponse()
 
@@ -226,6 +233,7 @@ def delete_token(
             if _locks_out(space, row_key, None, token.principal):
                 return Failed(Reason.NO_ADMIN)
             space.delete(row_key, row)
+            _fence(space, token.principal)
             _changed(space, _Action.ACTION_DELETE_TOKEN, request.token_id)
             return auth_pb2.DeleteTokenResponse()
     return Failed(Reason.TOKEN_NOT_FOUND, name=request.token_id)
@@ -236,7 +244,14 @@ def update_issuer(
     space: UserSpace, request: auth_pb2.UpdateIssuerRequest
 ) -> auth_pb2.UpdateIssuerResponse | Failed:
     """Writes who signs tokens for end users, and with which keys."""
-    if not _put(space, keys.issuer_key(request.issuer.name), request.issuer, keys.ISSUERS, ISSUERS_MAX):
+    issuer, row_key = request.issuer, keys.issuer_key(request.issuer.name)
+    stored = auth_pb2.Issuer.FromString(space.get(row_key) or b"")
+    if request.HasField("expected") and request.expected != stored:
+        return Failed(Reason.ISSUER_NOT_FOUND, name=issuer.name)
+    if issuer.jwks_url and not issuer.jwks and issuer.jwks_url == stored.jwks_url:
+        issuer = auth_pb2.Issuer(jwks=stored.jwks)
+        issuer.MergeFrom(request.issuer)
+    if not _put(space, row_key, issuer, keys.ISSUERS, ISSUERS_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, ISSUERS_MAX)
     _changed(space, _Action.ACTION_UPDATE_ISSUER, request.issuer.name)
     return auth_pb2.UpdateIssuerResponse()
@@ -249,6 +264,7 @@ def delete_issuer(
     """Deletes an issuer: nobody is let in any more for whom it has signed."""
     if not _delete(space, keys.issuer_key(request.issuer)):
         return Failed(Reason.ISSUER_NOT_FOUND, name=request.issuer)
+    _fence(space, END_USER)
     _changed(space, _Action.ACTION_DELETE_ISSUER, request.issuer)
     return auth_pb2.DeleteIssuerResponse()
 
@@ -263,6 +279,12 @@ def _withdraw(space: UserSpace, principals: Iterable[str]) -> None:
     for name in principals:
         row_key = keys.rights_change_key(name)
         space.put(row_key, _REVISION.pack(space.revision), space.get(row_key))
+
+
+def _fence(space: UserSpace, caller: str) -> None:
+    """Rejects the in-flight commands of a caller whose credentials may have become invalid."""
+    if space.level >= features.DURABLE_REVOCATION:
+        _withdraw(space, [caller])
 
 
 def _put(space: UserSpace, row_key: bytes, message: Message, of: tuple[bytes, bytes], count_max: int) -> bool:

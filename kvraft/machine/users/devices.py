@@ -6,7 +6,7 @@ from __future__ import annotations
 from kvraft.internal.v1 import row_pb2
 from kvraft.limits import DEVICES_MAX
 from kvraft.machine.results import Failed
-from kvraft.machine.users import keys, prekeys, queues, sessions
+from kvraft.machine.users import keys, prekeys, queues, revocations, sessions
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, UserSpace
@@ -51,6 +51,8 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     sessions.end(space, user_id, device_id, SessionEnd.REMOVED)
     purged = yield from queues.remove(space, user_id, device_id)
     prekeys.remove(space, user_id, device_id)
+    # A revocation from before the feature level was raised exists only in the user's row.
+    revocations.record(space, user_id, {device_id: device.revoke_time.ToMilliseconds()})
     _forget(space, user_id, device_id)
     return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
 

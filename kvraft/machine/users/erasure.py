@@ -13,7 +13,7 @@ from __future__ import annotations
 from kvraft.internal.v1 import row_pb2
 from kvraft.limits import MEMBERS_MAX
 from kvraft.machine.results import Failed
-from kvraft.machine.users import audit, groups, keys, letters, queues, sessions
+from kvraft.machine.users import audit, groups, keys, letters, queues, revocations, sessions
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import ROW_WORK, SessionEnd, UserSpace
@@ -52,6 +52,8 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         for row_key, row in queues.rows_in_steps(space.state, *left):
             space.delete(row_key, row)
             yield 0
+    revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in found[0].devices}
+    revocations.record(space, user_id, {"": found[0].revoke_time_ms, **revoked_ms})
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
     space.touched.erased = space.revision
     return admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)

@@ -35,6 +35,9 @@
     0c 03 <sha256>                              the token with this digest
     0c 04 <principal>                           the revision at which it changed what they may do
     0c 05 <issuer>                              who signs tokens for end users
+    0c 06 <digest 16>                           a user's revocation record
+    0c 07 <time> <digest 16>                    revocation records by write time
+    0c 08                                       the time of the last restore
 
     02 04 <lease> <user> 00 <device>            what happens to sessions, by lease: in the history alone
 
@@ -468,6 +471,7 @@ ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))
 TOKENS = (_TOKEN, prefix_end(_TOKEN))
 ISSUERS = (_ISSUER, prefix_end(_ISSUER))
+REVOCATION, REVOCATION_INDEX, RESTORE_TIME = b"\x0c\x06", b"\x0c\x07", b"\x0c\x08"
 
 
 def role_key(name: str) -> bytes:

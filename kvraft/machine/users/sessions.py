@@ -14,8 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.limits import DAY_MS
+from kvraft.machine import features
 from kvraft.machine.results import Failed
-from kvraft.machine.users import keys
+from kvraft.machine.users import keys, revocations
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, UserSpace
@@ -118,14 +119,19 @@ def revoke_sessions(
     """Logs a user out, or one device."""
     user_id, device_id = request.user_id, request.device_id
     found = find_user(space.state, user_id)
-    if found is None:
-        return Failed(Reason.USER_NOT_FOUND, name=user_id)
-    user, previous = found
-    revoked = find_device(user, device_id) if device_id else None
-    if device_id and revoked is None:
-        return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    revoked = find_device(found[0], device_id) if found is not None and device_id else None
     response = session_pb2.RevokeSessionsResponse()
     response.revoke_time.FromMilliseconds(space.clock_ms)
+    if found is None or (device_id and revoked is None):
+        if space.level >= features.DURABLE_REVOCATION and revocations.has_issuers(space.state):
+            # A token may exist for a device that is not registered yet, or not any more.
+            revocations.record(space, user_id, {device_id: space.clock_ms})
+            return response
+        if found is None:
+            return Failed(Reason.USER_NOT_FOUND, name=user_id)
+        return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    user, previous = found
+    revocations.record(space, user_id, {device_id: space.clock_ms})
     if revoked is None:
         user.revoke_time_ms = space.clock_ms
     else:
