@@ -68,7 +68,7 @@ def decode(data: bytes, name: str) -> str:
     return "".join(line for _, line in _valid_lines(io.BytesIO(data), name))
 
 
-def stream_lines(file: IO[bytes], name: str) -> Iterator[str]:
+def stream_lines(file: IO[bytes], name: str, *, keep_line_endings: bool = False) -> Iterator[str]:
     """Yields every line of a file or pipe. Invalid bytes become lone surrogates so that the caller can skip
     a single line: check each with `encoding_problem`. Raises OSError."""
     count = 0
@@ -80,7 +80,8 @@ def stream_lines(file: IO[bytes], name: str) -> Iterator[str]:
             raise _error(name, f"compressed with {_UNSUPPORTED[head]}; decompress it or use gzip")
         encoding = json.detect_encoding(head)
         errors = "surrogateescape" if encoding.startswith("utf-8") else "surrogatepass"
-        with io.TextIOWrapper(stream, encoding.removesuffix("-sig"), errors) as text:
+        newline = "" if keep_line_endings else None
+        with io.TextIOWrapper(stream, encoding.removesuffix("-sig"), errors, newline) as text:
             for line in text:
                 count += 1
                 yield line.lstrip("\ufeff")  # concatenated files have one BOM each

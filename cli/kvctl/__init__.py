@@ -14,4 +14,4 @@ commands that it runs. Of single commands: `txn_text`, `txn_json` and `txn_answe
 ask every node, `log_comparison` of those that compare them; `messages`, `message_lines`, `key_lines` and
 `importing` of what is written and read as lines, `sources` and `expiring` where keys come from elsewhere;
 `measuring` and `histogram` of `bench`; `grants` of `role`; `progress` of all that take long; `files` that are
-written whole."""
+written whole. `json_lines` has the parsing rules that both imports share."""

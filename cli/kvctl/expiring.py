@@ -9,11 +9,13 @@ import math
 import time
 from typing import TYPE_CHECKING
 
+from kvraft.limits import LEASE_TTL_MS_MAX
+
 if TYPE_CHECKING:
     from kvraft.client import SyncClient
 
 TTL_S_MIN = 10.0
-TTL_S_MAX = 366 * 86_400
+TTL_S_MAX = LEASE_TTL_MS_MAX / 1000
 
 
 class Ends:
@@ -27,9 +29,11 @@ class Ends:
     def lease(self, ttl_s: float) -> int:
         """Returns a lease that ends after `ttl_s` seconds or up to a tenth of that later; not before the key
         is stored, so after some seconds at least. Raises KvraftError."""
-        ttl_s = min(max(ttl_s, TTL_S_MIN), TTL_S_MAX / 1.1)
+        ttl_s = min(max(ttl_s, TTL_S_MIN), TTL_S_MAX)
         step = max(1, 10 ** math.floor(math.log10(max(1.0, ttl_s))) // 10)
+        while step > 1 and ttl_s + step > TTL_S_MAX:
+            step //= 10
         end = math.ceil((time.time() + ttl_s) / step) * step
         if end not in self._leases:
-            self._leases[end] = self._client.lease.grant(max(1.0, end - time.time())).lease_id
+            self._leases[end] = self._client.lease.grant(min(max(1.0, end - time.time()), TTL_S_MAX)).lease_id
         return self._leases[end]

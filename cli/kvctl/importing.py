@@ -9,16 +9,20 @@ cluster, moved now and then, says up to which line everything is done; the next 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 import json
 import time
 import zlib
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 
-from kvctl.message_lines import BadLineError, parse
+from kvctl.json_lines import BadLineError, Fields, IgnoredFields
+from kvctl.message_lines import FIELDS, parse
+from kvctl.output import warn
 from kvraft.copyable import Copyable
 
 if TYPE_CHECKING:
@@ -33,6 +37,10 @@ LANES = 16
 CALL_MESSAGES_MAX = 100
 CALL_BYTES_MAX = 2 << 20
 """A call ends with the message that reaches it."""
+_OTHER_INPUT = (
+    "the input does not start with the {:,} lines that were imported under this name; "
+    "use another --name, or --from-start"
+)
 
 
 class Policy(StrEnum):
@@ -142,6 +150,9 @@ class Importer:
         self._plan = plan
         self._tell = tell
         self.counts = Counts()
+        self._ignored = IgnoredFields(warn)
+        self._checksums: dict[int, int] = {}
+        """The CRC-32 of the input up to each line, from the last one that is done."""
         self._room = asyncio.Semaphore(plan.concurrency)
         self._lanes = [_Lane() for _ in range(LANES)]
         self._users: dict[str, asyncio.Task[None]] = {}
@@ -156,9 +167,12 @@ class Importer:
         if not self._plan.name:
             return 0
         found = (await self._client.kv.get(MARK_PREFIX + self._plan.name)).kv
-        return 0 if found is None else int(json.loads(found.value)["lines"])
+        mark = {"lines": 0} if found is None else json.loads(found.value)
+        if "crc32" in mark:
+            self._checksums[mark["lines"]] = mark["crc32"]
+        return int(mark["lines"])
 
-    async def run(self, lines: IO[bytes], first: int) -> None:
+    async def run(self, lines: Iterator[str], first: int) -> None:
         """Sends everything behind the first lines. Raises StoppedError, KvraftError. The mark is set in any
         case."""
         self.counts.done = self.counts.resumed = first
@@ -166,11 +180,7 @@ class Importer:
         sending = [asyncio.create_task(self._send_all(lane)) for lane in self._lanes]
         try:
             try:
-                async for number, line in _numbered(lines):
-                    if number > first:
-                        await self._add(number, line)
-                    if self._stopped is not None:
-                        break
+                await self._add_all(lines, first)
                 for lane in self._lanes:
                     lane.close()
                 await asyncio.wait(sending)
@@ -187,15 +197,30 @@ class Importer:
         if self._stopped is not None:
             raise self._stopped
 
-    async def _add(self, number: int, line: bytes) -> None:
+    async def _add_all(self, lines: Iterator[str], first: int) -> None:
+        number = checksum = 0
+        async for number, line in _numbered(lines):
+            checksum = zlib.crc32(line.strip().encode(errors="surrogatepass"), checksum)
+            if number >= first and self._checksums.setdefault(number, checksum) != checksum:
+                raise OSError(_OTHER_INPUT.format(first))
+            if number > first:
+                await self._add(number, line)
+            if self._stopped is not None:
+                break
+        if number < first:
+            raise OSError(_OTHER_INPUT.format(first))
+
+    async def _add(self, number: int, line: str) -> None:
         if not line.strip():
             self._finish(number)
             return
         try:
-            message = parse(line)
+            fields = Fields.parse(line, FIELDS)
+            message = parse(fields)
         except BadLineError as error:
             self._bad(number, str(error), None)
             return
+        self._ignored.report(number, fields)
         await self._room.acquire()
         destination = f"g:{message.group}" if message.group else f"u:{message.to}"
         self._lanes[zlib.crc32(destination.encode()) % LANES].add(number, message)
@@ -230,6 +255,7 @@ class Importer:
                 else:
                     self._bad(number, str(result), result)
                 continue
+            _warn_if_dropped(number, result)
             self.counts.duplicates += result.duplicate
             self.counts.sent += not result.duplicate
             self._finish(number)
@@ -265,13 +291,14 @@ class Importer:
         await asyncio.shield(task)
 
     async def _register(self, user_id: str) -> None:
-        from kvraft.client import NotFound
+        from kvraft.client import InvalidArgument, NotFound
 
-        try:
-            await self._client.sessions.list_devices(user_id)
-        except NotFound:
-            registered = await self._client.sessions.register_device(user_id, self._plan.device_id)
-            self.counts.users += registered.created
+        with contextlib.suppress(InvalidArgument):  # the send fails too, and reports the line
+            try:
+                await self._client.sessions.list_devices(user_id)
+            except NotFound:
+                registered = await self._client.sessions.register_device(user_id, self._plan.device_id)
+                self.counts.users += registered.created
 
     # --- what is done ---------------------------------------------------------------------------
 
@@ -292,6 +319,7 @@ class Importer:
     def _finish(self, number: int) -> None:
         self._done.add(number)
         while self.counts.done + 1 in self._done:
+            self._checksums.pop(self.counts.done, None)
             self.counts.done += 1
             self._done.remove(self.counts.done)
 
@@ -305,7 +333,7 @@ class Importer:
 
         if not self._plan.name or self.counts.done == self.counts.resumed:
             return
-        mark = json.dumps({"lines": self.counts.done}).encode()
+        mark = json.dumps({"lines": self.counts.done, "crc32": self._checksums[self.counts.done]}).encode()
         try:
             await self._client.kv.put(MARK_PREFIX + self._plan.name, mark)
         except KvraftError:
@@ -313,7 +341,7 @@ class Importer:
             return
 
 
-async def _numbered(lines: IO[bytes]) -> AsyncIterator[tuple[int, bytes]]:
+async def _numbered(lines: Iterator[str]) -> AsyncIterator[tuple[int, str]]:
     """Yields the lines from 1 on. Reading may take as long as it likes: it holds up nothing else."""
     number = 0
     while chunk := await asyncio.to_thread(_take, lines):
@@ -322,8 +350,13 @@ async def _numbered(lines: IO[bytes]) -> AsyncIterator[tuple[int, bytes]]:
             yield number, line
 
 
-def _take(lines: IO[bytes]) -> list[bytes]:
-    chunk: list[bytes] = []
-    while len(chunk) < LINES_AT_ONCE and (line := lines.readline()):
-        chunk.append(line)
-    return chunk
+def _take(lines: Iterator[str]) -> list[str]:
+    return list(itertools.islice(lines, LINES_AT_ONCE))
+
+
+def _warn_if_dropped(number: int, result: SendResult) -> None:
+    """An accepted message may still miss some or all of its queues."""
+    if full := [each.device_id for each in result.device_results or () if each.queue_full]:
+        warn(f"line {number:,} was not queued for devices whose queues are full: {', '.join(full)}")
+    elif result.queued_devices == 0 and not result.duplicate:
+        warn(f"line {number:,} was accepted but not queued for any device ({result.outcome})")

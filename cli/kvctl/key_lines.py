@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import base64
-import binascii
 import json
-import math
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvctl.encoding import printable_json
-from kvctl.message_lines import BadLineError
+from kvctl.json_lines import BadLineError, Fields
 from kvraft.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
-    from kvraft.client import KeyValue, Put
+    from kvraft.client import KeyValue
+
+_FORMS = ("", "_b64", "_hex")
+_METADATA = ("create_revision", "mod_revision", "version", "lease_id")
+FIELDS = frozenset(
+    {"ttl_s", "type", *_METADATA, *(name + form for name in ("key", "value") for form in _FORMS)}
+)
 
 
 def render(kv: KeyValue) -> bytes:
@@ -24,38 +28,47 @@ def render(kv: KeyValue) -> bytes:
     return printable_json(json.dumps(fields, ensure_ascii=False, separators=(",", ":"))).encode() + b"\n"
 
 
-class Line(NamedTuple):
-    """What a line stores."""
+class Record(NamedTuple):
+    """A key to import."""
 
-    put: Put
-    is_leased: bool
-    """Whether the key was attached to a lease, which is not there any more."""
+    key: bytes
+    value: bytes
     ttl_s: float | None
-    """After which the key is to end."""
+    is_leased: bool = False
+    """Whether the key was attached to a lease that is not imported."""
+
+    def check(self) -> None:
+        """Raises BadLineError if the key or the value exceeds a limit."""
+        key, size = self.key, len(self.value)
+        if not 1 <= len(key) <= KEY_BYTES_MAX:
+            raise BadLineError(f"key {key[:80]!r} has {len(key):,} bytes; 1 to {KEY_BYTES_MAX} are allowed")
+        if size > VALUE_BYTES_MAX:
+            raise BadLineError(
+                f"the value of {key[:80]!r} has {size:,} bytes; at most {VALUE_BYTES_MAX:,} are allowed"
+            )
 
 
-def parse(line: bytes) -> Line:
+def parse(fields: Fields) -> Record:
     """Reads a line. Raises BadLineError."""
-    from kvraft.client import Put
-
-    try:
-        fields = json.loads(line)
-    except (ValueError, RecursionError) as error:
-        raise BadLineError(f"it is no JSON: {error}") from None
-    if not isinstance(fields, dict):
-        raise BadLineError("it is no JSON object")
     key = _data(fields, "key")
-    if "type" in fields:
-        raise BadLineError(f"key {key[:80]!r} is a {fields['type']}, and not one value")
-    value = _data(fields, "value")
-    if not 1 <= len(key) <= KEY_BYTES_MAX:
-        raise BadLineError(f"the key has {len(key):,} bytes; 1 to {KEY_BYTES_MAX} are allowed")
-    if len(value) > VALUE_BYTES_MAX:
-        raise BadLineError(f"the value has {len(value):,} bytes; at most {VALUE_BYTES_MAX:,} are allowed")
-    ttl_s = fields.get("ttl_s")
-    if ttl_s is not None and not (isinstance(ttl_s, int | float) and 0 <= ttl_s < math.inf):
-        raise BadLineError(f"`ttl_s` is {ttl_s!r}, not a number of seconds")
-    return Line(Put(key, value), bool(fields.get("lease_id")), ttl_s)
+    if (kind := fields.text("type", "string")).lower() != "string":
+        raise BadLineError(f"key {key[:80]!r} is a {kind}, and not one value")
+    if _is_from_etcdctl(fields):
+        raise BadLineError(
+            "this looks like etcdctl's JSON, where `key` and `value` are base64: rename them to `key_b64` "
+            "and `value_b64`, or remove `create_revision` if they are text"
+        )
+    is_leased = fields.text("lease_id", "") not in ("", "0")
+    return Record(key, _data(fields, "value"), fields.number("ttl_s"), is_leased)
+
+
+def _is_from_etcdctl(fields: Fields) -> bool:
+    if "create_revision" not in fields or "lease_id" in fields or "key_b64" in fields:
+        return False
+    try:
+        return bool(fields.from_base64("key") + fields.from_base64("value"))
+    except BadLineError:
+        return False
 
 
 def _field(name: str, data: bytes) -> dict[str, str]:
@@ -65,15 +78,18 @@ def _field(name: str, data: bytes) -> dict[str, str]:
         return {f"{name}_b64": base64.b64encode(data).decode()}
 
 
-def _data(fields: dict[str, Any], name: str) -> bytes:
-    """`ls -o json` has both forms, the text `null` where it is none."""
-    packed, text = fields.get(f"{name}_b64"), fields.get(name)
-    given = packed if packed is not None else text
-    if not isinstance(given, str):
-        raise BadLineError(f"it has no text `{name}` or `{name}_b64`")
-    try:
-        return given.encode() if packed is None else base64.b64decode(given, validate=True)
-    except binascii.Error:
-        raise BadLineError(f"`{name}_b64` is no base64") from None
-    except UnicodeError:
-        raise BadLineError(f"`{name}` has half of a surrogate pair, which is no character") from None
+def _data(fields: Fields, name: str) -> bytes:
+    """`ls -o json` prints two forms of the same bytes. They differ if only one was edited."""
+    forms = {}
+    if name in fields:
+        forms[name] = fields.text(name).encode()
+    if (form := f"{name}_b64") in fields:
+        forms[form] = fields.from_base64(form)
+    if (form := f"{name}_hex") in fields:
+        forms[form] = fields.from_hex(form)
+    if not forms:
+        raise fields.missing(f"`{name}` or `{name}_b64`")
+    data, *others = set(forms.values())
+    if others:
+        raise BadLineError(f"`{'` and `'.join(forms)}` conflict; keep only one")
+    return data

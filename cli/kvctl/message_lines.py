@@ -3,76 +3,60 @@
 from __future__ import annotations
 
 import base64
-import binascii
-import gzip
 import json
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
-from datetime import UTC, datetime
-from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, BinaryIO, cast
+from typing import TYPE_CHECKING, Any
 
 from kvctl.encoding import printable_json
+from kvctl.json_lines import EPOCH_SECONDS_MAX, BadLineError, Fields
+from kvraft import text_files
 
 if TYPE_CHECKING:
-    from kvraft.client import Delivery, OutgoingMessage
+    from kvraft.client import Delivery, Media, OutgoingMessage
 
-STDIN = "-"
-
-
-class BadLineError(ValueError):
-    """A line is no message. `str(error)` says why."""
-
-
-@contextmanager
-def open_lines(name: str) -> Iterator[tuple[IO[bytes], BinaryIO]]:
-    """Yields the lines of a file (plain or gzip, as its first bytes say; `-`: of stdin), and the file as it
-    lies on the disk, whose position tells how far one has come."""
-    if name == STDIN:
-        raw: BinaryIO = sys.stdin.buffer
-        yield raw, raw
-        return
-    with Path(name).open("rb") as file:
-        packed = file.read(2) == b"\x1f\x8b"
-        file.seek(0)
-        if not packed:
-            yield file, file
-            return
-        with gzip.open(file) as lines:
-            yield cast(IO[bytes], lines), file
+_CONTENT = ("text", "payload", "media")
+FIELDS = frozenset(
+    {
+        "id",
+        "from",
+        "from_device",
+        "to",
+        "group",
+        "type",
+        "conversation",
+        "time",
+        "receipt",
+        "queue",
+        *_CONTENT,
+    }
+)
 
 
-def parse(line: bytes) -> OutgoingMessage:
+def parse(fields: Fields) -> OutgoingMessage:
     """Returns the message of a line. Raises BadLineError."""
     from kvraft.client import ContentType, OutgoingMessage
 
+    kind = fields.text("type", "")
     try:
-        fields = json.loads(line)
-    except (ValueError, RecursionError) as error:
-        raise BadLineError(f"it is no JSON: {error}") from None
-    if not isinstance(fields, dict):
-        raise BadLineError("it is no JSON object")
-    kind = _text(fields, "type", "TEXT")
-    try:
-        content_type = ContentType(kind.lower())
+        content_type = text_files.keyword(kind, ContentType) if kind else ContentType.TEXT
     except ValueError:
         raise BadLineError(f"`type` is {kind!r}, not one of {', '.join(ContentType).upper()}") from None
-    to, group = _text(fields, "to", ""), _text(fields, "group", "")
+    to, group = fields.identifier("to", ""), fields.identifier("group", "")
     if (to == "") == (group == ""):
         raise BadLineError("it needs `to` or `group`, and not both")
+    if not (message_id := fields.identifier("id")):
+        raise BadLineError("`id` is empty, so the message could not be deduplicated")
     return OutgoingMessage(
-        message_id=_text(fields, "id"),
-        sender_id=_text(fields, "from"),
-        sender_device_id=_text(fields, "from_device", ""),
+        message_id=message_id,
+        sender_id=fields.identifier("from"),
+        sender_device_id=fields.identifier("from_device", ""),
         to=to,
         group=group,
         content_type=content_type,
         payload=_payload(fields),
         media=_media(fields),
-        conversation_id=_text(fields, "conversation", ""),
-        client_time=_time(fields),
-        request_receipt=bool(fields.get("receipt", False)),
+        conversation_id=fields.identifier("conversation", ""),
+        client_time=fields.time("time"),
+        request_receipt=fields.flag("receipt"),
         for_service=True,
     )
 
@@ -100,7 +84,8 @@ def render(delivery: Delivery, user_id: str, device_id: str) -> bytes:
     if message.conversation_id:
         fields["conversation"] = message.conversation_id
     if message.client_time is not None:
-        fields["time"] = message.client_time.timestamp()
+        seconds = message.client_time.timestamp()
+        fields["time"] = seconds if seconds < EPOCH_SECONDS_MAX else message.client_time.isoformat()
     if message.request_receipt:
         fields["receipt"] = True
     fields["queue"] = {
@@ -112,65 +97,31 @@ def render(delivery: Delivery, user_id: str, device_id: str) -> bytes:
     return printable_json(json.dumps(fields, ensure_ascii=False, separators=(",", ":"))).encode() + b"\n"
 
 
-def _text(fields: dict[str, Any], name: str, default: str | None = None) -> str:
-    value = fields.get(name, default)
-    if value is None:
-        raise BadLineError(f"it has no `{name}`")
-    if not isinstance(value, str):
-        raise BadLineError(f"`{name}` is no string")
-    if not value.isascii():
-        try:
-            value.encode()
-        except UnicodeEncodeError:
-            raise BadLineError(f"`{name}` has half of a surrogate pair, which is no character") from None
-    return value
+def _payload(fields: Fields) -> bytes:
+    if fields.unknown and not any(name in fields for name in _CONTENT):
+        raise fields.missing('`text`, `payload` or `media` (write "text":"" for an empty message)')
+    text = fields.text("text", "").encode()
+    payload = fields.from_base64("payload") if "payload" in fields else b""
+    if text and payload and text != payload:
+        raise BadLineError("`text` and `payload` conflict; keep only one")
+    return text or payload
 
 
-def _payload(fields: dict[str, Any]) -> bytes:
-    if "payload" not in fields:
-        return _text(fields, "text", "").encode()
-    if "text" in fields:
-        raise BadLineError("it has `text` and `payload`")
-    try:
-        return base64.b64decode(_text(fields, "payload"), validate=True)
-    except binascii.Error:
-        raise BadLineError("`payload` is no base64") from None
-
-
-def _media(fields: dict[str, Any]) -> Any:
+def _media(fields: Fields) -> Media | None:
     from kvraft.client import Media
 
-    media = fields.get("media")
-    if media is None:
+    if "media" not in fields:
         return None
-    if not isinstance(media, dict):
-        raise BadLineError("`media` is no object")
+    media = fields.nested("media", ("uri", "size_bytes", "mime_type", "sha256"))
     try:
+        size_bytes = media.number("size_bytes") or 0
+        if size_bytes % 1:
+            raise BadLineError("`size_bytes` is not an integer")
         return Media(
-            uri=_text(media, "uri"),
-            size_bytes=_size(media),
-            mime_type=_text(media, "mime_type", ""),
-            sha256=bytes.fromhex(_text(media, "sha256", "")),
+            uri=media.text("uri"),
+            size_bytes=int(size_bytes),
+            mime_type=media.text("mime_type", ""),
+            sha256=media.from_hex("sha256"),
         )
     except ValueError as error:
         raise BadLineError(f"`media`: {error}") from None
-
-
-def _size(media: dict[str, Any]) -> int:
-    size_bytes = media.get("size_bytes", 0)
-    if type(size_bytes) is not int or not 0 <= size_bytes < 1 << 63:
-        raise BadLineError("`size_bytes` is no number of bytes")
-    return size_bytes
-
-
-def _time(fields: dict[str, Any]) -> datetime | None:
-    time = fields.get("time")
-    if time is None:
-        return None
-    try:
-        if isinstance(time, str):
-            parsed = datetime.fromisoformat(time)
-            return parsed if parsed.tzinfo is not None else parsed.replace(tzinfo=UTC)
-        return datetime.fromtimestamp(float(time), UTC)
-    except (TypeError, ValueError, OverflowError, OSError):
-        raise BadLineError("`time` is neither seconds since 1970 nor an RFC 3339 time") from None

@@ -86,6 +86,11 @@ def print_note(text: str) -> None:
     sys.stderr.write(f"{printable(text)}\n")
 
 
+def warn(text: str) -> None:
+    """Prints a warning to stderr, in every output format."""
+    print_note(f"kvctl: warning: {text}")
+
+
 def to_document(answer: Any) -> str:
     """JSON of one line, readable and without anything that controls a terminal."""
     return printable_json(json.dumps(answer, ensure_ascii=False))

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 import click
 
+from kvctl.json_lines import BadLineError, unique_fields
 from kvctl.txn_text import relate
 from kvraft.client import Compare, Delete, DeleteRange, Get, KeyRange, Put, Range, Txn, TxnOperation
 
@@ -38,7 +39,9 @@ ItemT = TypeVar("ItemT")
 def parse_json(text: str) -> Txn:
     """Raises click.UsageError, which names line and column, or the place in the document."""
     try:
-        return _txn(_Object("", json.loads(text)))
+        return _txn(_Object("", json.loads(text, object_pairs_hook=unique_fields)))
+    except BadLineError as error:
+        raise click.UsageError(str(error)) from None
     except json.JSONDecodeError as error:
         raise click.UsageError(f"line {error.lineno}, column {error.colno}: {error.msg}") from None
     except (ValueError, RecursionError):

@@ -62,6 +62,11 @@ def test_what_ls_prints_can_be_imported(run: Run, node: FakeNode) -> None:
 BAD = [
     b"{",
     b"[]",
+    b'{"key":"k","value":"new","value_b64":"b2xk"}',
+    b'{"key":"k","value":"new","value":"old"}',
+    b'{"key":"k","value":"v","ttl_s":true}',
+    b'{"key":"k","value":"caf\xe9"}',
+    b'{"key":"Zm9v","create_revision":2,"mod_revision":2,"version":1,"value":"YmFy"}',
     b"{}",
     b'{"key":"","value":""}',
     b'{"key":"k","value":"\\ud83d"}',
@@ -98,3 +103,17 @@ def test_only_a_regular_file_is_exchanged_for_the_new_one(run: Run, node: FakeNo
     os.close(reader)
     assert (tmp_path / "pipe").is_fifo()
     assert sorted(path.name for path in tmp_path.iterdir()) == ["file", "link", "pipe"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_an_untidy_file_on_stdin(run: Run, node: FakeNode, encoding: str) -> None:
+    text = '\r\n{"Key":17,"VALUE":1.50,"ttl":5}\r\n{"key_hex":"31ff","value":"é"}\r\n{"key":"x","value":""}'
+    result = run("import", "-", "--prefix=1", stdin=gzip.compress(text.encode(encoding)))
+    assert {key: kv.value for key, kv in node.keys.items()} == {b"17": b"1.50", b"1\xff": "é".encode()}
+    assert "unknown field `ttl` is not imported (first in line 2)" in result.stderr
+
+
+def test_no_lines_are_reported_as_done_that_were_not_stored(run: Run) -> None:
+    lines = b'{"key":"a","value":"1"}\n{\n'
+    assert "--from-line" not in run("import", "-", "--dry-run", stdin=lines).stderr
+    assert run("import", "-", "--from-line=9", stdin=lines).exit_code == 2

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import os
 import signal
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,8 @@ from typing import Any
 import pytest
 
 from kvctl.importing import MARK_PREFIX
-from kvctl.message_lines import BadLineError, parse
+from kvctl.json_lines import BadLineError, Fields
+from kvctl.message_lines import FIELDS, parse
 from kvraft.machine.users import queues
 from tests.cli.served import PATIENCE_S, Served
 
@@ -87,7 +89,7 @@ def test_packed_lines_and_those_of_stdin(served: Served, tmp_path: Path) -> None
     with served.client() as client:
         mark = client.kv.get(MARK_PREFIX + b"stream").kv
     assert mark is not None
-    assert json.loads(mark.value) == {"lines": 4}
+    assert json.loads(mark.value)["lines"] == 4
 
 
 def test_a_file_that_is_cut_off(served: Served, tmp_path: Path) -> None:
@@ -95,7 +97,7 @@ def test_a_file_that_is_cut_off(served: Served, tmp_path: Path) -> None:
     packed.write_bytes(gzip.compress(json.dumps(line(1)).encode() + b"\n")[:-9])
     result = served.run("msg", "import", str(packed))
     assert result.exit_code == 2
-    assert "f.jsonl.gz: after" in result.stderr
+    assert "f.jsonl.gz: damaged gzip data after" in result.stderr
 
 
 def test_a_bad_line_stops_it_and_the_next_run_goes_on_there(served: Served, tmp_path: Path) -> None:
@@ -171,14 +173,23 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("bad", "why"),
     [
+        ('{"id":"1","from":"a","to":"z","body":"hi"}', "unknown fields: `body`"),
+        ('{"id":"1","from":"a","to":"z","text":null,"body":"hi"}', "unknown fields: `body`"),
+        ('{"id":"1","from":"a","to":"z","to":"y"}', "`to` occurs twice"),
+        ('{"id":"","from":"a","to":"z"}', "`id` is empty"),
+        (json.dumps(line(1, receipt="never")), "`receipt` is 'never'"),
+        *(
+            (json.dumps(line(1, time=time)), "`time`")
+            for time in (True, "2024", "01/02/2024", 202404030513, "20240403051332", "2024-04-03+02:00")
+        ),
         ("[]", "no JSON object"),
         ("{}", "needs `to` or `group`"),
         ('{"to":"b","group":"g"}', "not both"),
         ('{"to":"b"}', "no `id`"),
-        ('{"to":"b","id":1}', "`id` is no string"),
+        ('{"to":"b","id":1.5}', "`id` is 1.5"),
         ('{"to":"b","id":"1","from":"a","type":"SMELL"}', "`type` is 'SMELL'"),
         ('{"to":"b","id":"1","from":"a","payload":"?"}', "no base64"),
-        ('{"to":"b","id":"1","from":"a","payload":"","text":""}', "`text` and `payload`"),
+        ('{"to":"b","id":"1","from":"a","payload":"b2xk","text":"new"}', "`text` and `payload`"),
         ('{"to":"b","id":"1","from":"a","time":"soon"}', "`time`"),
         ('{"to":"b","id":"1","from":"a","media":{}}', "no `uri`"),
         ('{"to":"b","id":"1","from":"a","media":{"uri":"u","sha256":"x"}}', "`media`"),
@@ -186,8 +197,59 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
 )
 def test_what_is_no_message(bad: str, why: str) -> None:
     with pytest.raises(BadLineError) as raised:
-        parse(bad.encode())
+        parse(Fields.parse(bad, FIELDS))
     assert why in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    "variant",
+    [
+        {"id": 17},
+        {"group": None, "payload": None, "media": None, "type": None, "from_device": None},
+        {"group": "", "payload": "", "type": ""},
+        {"text": None, "Text": "text 1", "type": " Text"},
+        *({"receipt": each} for each in ("false", "FALSE", "no", "0", 0, "")),
+        *({"time": kind(1712121212 * 1000**power)} for power in range(4) for kind in (int, str)),
+        *({"time": f"2024-04-03{each}"} for each in ("t05:13:32z", " 05:13:32 UTC", "T07:13:32+02:00")),
+    ],
+    ids=str,
+)
+def test_other_spellings_give_the_same_message(variant: dict[str, Any]) -> None:
+    clean = line(1, id="17", time="2024-04-03T05:13:32Z")
+    expected, found = (parse(Fields.parse(json.dumps(each), FIELDS)) for each in (clean, clean | variant))
+    assert found == expected
+
+
+def test_a_pipe_given_as_a_file_is_read_once(served: Served) -> None:
+    reader, writer = os.pipe()
+    os.write(writer, gzip.compress(json.dumps(line(1)).encode("utf-16")))
+    os.close(writer)
+    assert imported(served, f"/dev/fd/{reader}") == counts(lines=1, sent=1, users=2)
+    os.close(reader)
+
+
+def test_a_mark_does_not_skip_lines_of_another_input(served: Served, tmp_path: Path) -> None:
+    imported(served, write(tmp_path / "f", line(1), line(2)), "--name=daily")
+    for other in ([line(3)], [line(3), line(4), line(5)]):
+        result = served.run("msg", "import", write(tmp_path / "f", *other), "--name=daily")
+        assert (result.exit_code, "does not start with the 2 lines" in result.stderr) == (2, True)
+    imported(served, write(tmp_path / "f", line(1), line(2), line(3)), "--name=daily")
+    assert received(served) == ["m1", "m2", "m3"]
+
+
+def test_whatever_is_not_imported_is_reported(served: Served, tmp_path: Path) -> None:
+    served.run("device", "add", "carol", "main")
+    served.run("contact", "block", "carol", "alice")
+    lines = line(1, subject="a"), line(2, to="x" * 999), line(3, to="carol"), line(4, id="x" * 99), line(5)
+    result = served.run("msg", "import", write(tmp_path / "f", *lines), "--bad-lines=SKIP")
+    for text in (
+        "`subject` is not imported",
+        "2 is skipped",
+        "3 was accepted but not queued",
+        "4 is skipped",
+    ):
+        assert text in result.stderr
+    assert received(served) == ["m1", "m5"]
 
 
 # --- exports --------------------------------------------------------------------------------------

@@ -39,6 +39,7 @@ class Tree:
             capture_output=True,
             text=True,
             timeout=300,
+            check=False,
         )
         assert done.returncode == 0, f"{arguments}: {done.stdout}{done.stderr}"
         return done.stdout
@@ -50,7 +51,7 @@ CURRENT = Tree(ROOT)
 def extract(version: str, directory: Path) -> Tree:
     """Writes the source of a release into a directory."""
     command = ["git", "archive", COMMITS[version], "kvraft", "cli"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True)
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if archive.returncode != 0:
         pytest.skip(f"release {version} is not in the git history: run `git fetch --unshallow`")
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)

@@ -30,7 +30,7 @@ ACCEPTED = {
 def _breaks(protos: Path, version: str) -> list[str]:
     image = FROZEN / version / "protos.binpb.gz"
     command = [BUF, "breaking", "--against", image, "--config", json.dumps(RULES)]
-    done = subprocess.run(command, cwd=protos, capture_output=True, text=True)
+    done = subprocess.run(command, cwd=protos, capture_output=True, text=True, check=False)
     assert done.returncode in (0, 100), done.stderr
     accepted = ACCEPTED.get(version)
     return [line for line in done.stdout.splitlines() if not (accepted and accepted.search(line))]

@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict, dataclass, replace
+from contextlib import AbstractContextManager
+from dataclasses import asdict, dataclass
+from importlib.util import find_spec
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from kvctl.connection import connect
+from kvctl.encoding import from_typed
 from kvctl.exit_codes import ExitCode
-from kvctl.expiring import Ends
+from kvctl.expiring import TTL_S_MAX, Ends
 from kvctl.failure import Failure
-from kvctl.key_lines import Line, parse
-from kvctl.message_lines import BadLineError
-from kvctl.output import print_note, show
-from kvctl.parameters import POSITIVE
+from kvctl.json_lines import BadLineError
+from kvctl.key_lines import Record
+from kvctl.output import print_note, show, warn
+from kvctl.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
 from kvctl.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.sources import open_source
+from kvctl.sources.file import open_file
+from kvctl.sources.source import Item, Options, Source
+from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles
 
 if TYPE_CHECKING:
     from kvraft.client import SyncClient
@@ -45,7 +50,7 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class _Batch:
-    lines: list[Line]
+    records: list[Record]
     skipped: int
     last: int
     """Its last line."""
@@ -56,12 +61,36 @@ class _Batch:
 @click.option("--from-line", type=POSITIVE, default=1, metavar="N", help="Begin with this line.")
 @click.option("--dry-run", is_flag=True, help="Only look whether every line can be stored.")
 @click.option("--bad-lines", type=click.Choice(["stop", "skip"]), default="stop", show_default=True)
+@click.option("--prefix", type=BYTES, default="", metavar="PREFIX", help="Import only keys with this prefix.")
+@click.option(
+    "--long-ttl",
+    type=click.Choice(["persist", "cap", "reject"]),
+    default="persist",
+    show_default=True,
+    help="For a TTL over 366 days: store without expiry, shorten it, or treat the key as a bad line.",
+)
+@click.option("--source-revision", type=POSITIVE, metavar="N", help="Read etcd at this revision.")
+@click.option("--source-ca-file", type=FILE_THAT_EXISTS, help="CA of the etcd or Redis server.")
+@click.option("--source-cert-file", type=FILE_THAT_EXISTS, help="Client certificate for the source.")
+@click.option("--source-key-file", type=FILE_THAT_EXISTS, help="Private key for --source-cert-file.")
 @pass_settings
-def import_(settings: Settings, *, file: str, from_line: int, dry_run: bool, bad_lines: str) -> None:
+def import_(
+    settings: Settings,
+    *,
+    file: str,
+    from_line: int,
+    dry_run: bool,
+    bad_lines: str,
+    prefix: str,
+    long_ttl: str,
+    source_revision: int | None,
+    **tls_files: Path | None,
+) -> None:
     """Store the keys of FILE: JSON lines, plain or gzip, as 'kvctl export' writes them; - is stdin.
 
     Or of a running etcd or Redis: etcd://HOST:2379, redis://HOST:6379/0, with USER:PASSWORD@ before the host
-    if there is one, etcds:// and rediss:// over TLS. Keys that end after a time do so here.
+    if there is one, etcds:// and rediss:// over TLS. TTLs are preserved. etcd is read at one revision, and a
+    Redis Cluster from all of its shards.
 
     In batches of up to 500 keys, each of them atomic. An import that ends early says with which line to go
     on; to store a line twice does no harm. Keys that are there are overwritten, no others are touched.
@@ -71,52 +100,112 @@ def import_(settings: Settings, *, file: str, from_line: int, dry_run: bool, bad
     kvctl import keys.jsonl.gz
     kvctl import etcd://10.0.0.9:2379
     """
+    options = Options(
+        prefix=from_typed(prefix, hexadecimal=settings.hex),
+        from_line=from_line,
+        revision=source_revision or 0,
+        tls=_checked_tls(tls_files),
+    )
     counts = Counts(lines=from_line - 1)
-    try:
-        with (
-            open_source(file) as source,
-            connect(settings, register=True) as client,
-            bar("importing", source.total) as tell,
-        ):
-            if from_line > 1 and not source.is_ordered:
-                raise click.UsageError("Redis tells its keys in no order: begin again, which does no harm")
-            ends = Ends(client)
-            for batch in _batches(source.lines, from_line, skip=bad_lines == "skip"):
+    with (
+        _open(file, options) as source,
+        connect(settings, register=True) as client,
+        bar("importing", source.total) as tell,
+    ):
+        ends = Ends(client)
+        try:
+            items = _limit_ttls(source.items, long_ttl)
+            for batch in _batches(items, from_line, skip=bad_lines == "skip"):
                 _store(None if dry_run else client, ends, batch, counts)
                 tell(source.done(counts.lines), f"{counts.lines:,} lines")
-    except (EOFError, zlib.error) as error:
-        raise OSError(f"{file}: {error}{_go_on(counts)}") from error
-    except (Failure, KeyboardInterrupt, OSError):
-        if counts.lines:
-            print_note(f"kvctl: {counts.lines:,} lines are done; go on with --from-line {counts.lines + 1}")
-        raise
+        except BaseException:
+            if counts.lines >= from_line and not dry_run:
+                print_note(f"kvctl: {_how_to_resume(source, counts)}")
+            raise
     _print(settings, counts, dry_run=dry_run)
 
 
+def _checked_tls(files: dict[str, Path | None]) -> TlsFiles:
+    try:
+        tls = TlsFiles(**{name.removeprefix("source_"): file for name, file in files.items()})
+        if any(files.values()):
+            WatchedFiles(tls)
+    except TlsError as error:
+        raise click.UsageError(str(error)) from None
+    return tls
+
+
+def _open(name: str, options: Options) -> AbstractContextManager[Source]:
+    scheme = name.partition("://")[0].lower() if "://" in name else ""
+    if options.tls != TlsFiles() and scheme not in ("etcds", "rediss"):
+        raise click.UsageError("--source-ca-file and --source-cert-file need etcds:// or rediss://")
+    if scheme in ("etcd", "etcds"):
+        from kvctl.sources.etcd import open_etcd
+
+        return open_etcd(name, options)
+    if options.revision:
+        raise click.UsageError("--source-revision applies only to etcd")
+    if scheme in ("redis", "rediss"):
+        if find_spec("redis") is None:
+            raise click.UsageError("to read from Redis install its client: pip install redis")
+        from kvctl.sources.redis import open_redis
+
+        return open_redis(name, options)
+    if scheme and not Path(name).exists():
+        raise click.UsageError(f"{scheme}:// is not supported; use etcd://, etcds://, redis:// or rediss://")
+    return open_file(name, options)
+
+
 def _store(client: SyncClient | None, ends: Ends, batch: _Batch, counts: Counts) -> None:
-    if client is not None and batch.lines:
+    from kvraft.client import Put
+
+    if client is not None and batch.records:
         client.kv.batch_write(
             [
-                put if ttl_s is None else replace(put, lease_id=ends.lease(ttl_s))
-                for put, _, ttl_s in batch.lines
+                Put(each.key, each.value, lease_id=0 if each.ttl_s is None else ends.lease(each.ttl_s))
+                for each in batch.records
             ]
         )
     counts.lines = batch.last
-    counts.stored += len(batch.lines)
-    counts.leased += sum(each.is_leased for each in batch.lines)
-    counts.expiring += sum(each.ttl_s is not None for each in batch.lines)
+    counts.stored += len(batch.records)
+    counts.leased += sum(each.is_leased for each in batch.records)
+    counts.expiring += sum(each.ttl_s is not None for each in batch.records)
     counts.skipped += batch.skipped
 
 
-def _batches(lines: Iterable[bytes], from_line: int, *, skip: bool) -> Iterator[_Batch]:
-    """Yields batches of lines; what is before a bad line comes before that is told. Raises Failure."""
-    read: list[Line] = []
+def _limit_ttls(items: Iterable[Item], policy: str) -> Iterator[Item]:
+    """Applies --long-ttl to keys that would outlive the longest lease."""
+    outcome = "expire early, after 366 days" if policy == "cap" else "are stored without expiry"
+    count = 0
+    for item in items:
+        if not isinstance(item, Record) or item.ttl_s is None or item.ttl_s <= TTL_S_MAX:
+            yield item
+            continue
+        problem = (
+            f"key {item.key[:80]!r} has a TTL of {item.ttl_s / 86_400:,.1f} days, over the maximum of 366"
+        )
+        if policy == "reject":
+            yield BadLineError(problem)
+            continue
+        count += 1
+        if count == 1:
+            warn(f"{problem}; such keys {outcome} (see --long-ttl)")
+        yield item._replace(ttl_s=TTL_S_MAX if policy == "cap" else None)
+    if count > 1:
+        warn(f"{count:,} keys with a TTL over 366 days {outcome}")
+
+
+def _batches(items: Iterable[Item], from_line: int, *, skip: bool) -> Iterator[_Batch]:
+    """Yields batches; the lines before a bad line are yielded before it raises Failure."""
+    read: list[Record] = []
     skipped = size_bytes = number = 0
-    for number, line in enumerate(lines, 1):
-        if number < from_line or not line.strip():
+    for number, item in enumerate(items, 1):
+        if number < from_line or item is None:
             continue
         try:
-            parsed = parse(line)
+            if isinstance(item, BadLineError):
+                raise item
+            item.check()
         except BadLineError as error:
             if not skip:
                 yield _Batch(read, skipped, number - 1)
@@ -126,16 +215,20 @@ def _batches(lines: Iterable[bytes], from_line: int, *, skip: bool) -> Iterator[
             print_note(f"line {number:,} is skipped: {error}")
             skipped += 1
             continue
-        read.append(parsed)
-        size_bytes += len(parsed.put.key) + len(parsed.put.value)
+        read.append(item)
+        size_bytes += len(item.key) + len(item.value)
         if len(read) >= BATCH_KEYS or size_bytes >= BATCH_BYTES:
             yield _Batch(read, skipped, number)
             read, skipped, size_bytes = [], 0, 0
-    yield _Batch(read, skipped, max(number, from_line - 1))
+    if number < from_line - 1:
+        raise click.UsageError(f"--from-line is {from_line:,}, but the input has only {number:,} lines")
+    yield _Batch(read, skipped, number)
 
 
-def _go_on(counts: Counts) -> str:
-    return f" (after {counts.lines:,} lines)"
+def _how_to_resume(source: Source, counts: Counts) -> str:
+    if source.resume_flags is None:
+        return f"the copy is incomplete ({counts.stored:,} keys stored); run the import again"
+    return f"{counts.lines:,} lines are done; go on with --from-line {counts.lines + 1}{source.resume_flags}"
 
 
 def _print(settings: Settings, counts: Counts, *, dry_run: bool) -> None:

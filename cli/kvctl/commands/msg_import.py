@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import zlib
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -14,7 +13,7 @@ from kvctl.connection import connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.importing import Counts, Importer, Plan, Policy, StoppedError
-from kvctl.message_lines import STDIN, open_lines
+from kvctl.json_lines import STDIN, open_lines
 from kvctl.output import print_note, show
 from kvctl.parameters import Seconds
 from kvctl.progress import polled_bar, position_in, size_of
@@ -64,7 +63,8 @@ def import_(
     A bad line stops the import (exit code 2), or is named on stderr and skipped. A full queue stops it (5),
     is skipped, or waited for; a cluster that is unavailable is waited for (--patience), then it stops (3).
     """
-    mark = name.encode() or (b"" if file == STDIN else _fingerprint(Path(file)))
+    # A pipe can be read only once, so it has no fingerprint.
+    mark = name.encode() or (b"" if file == STDIN or not Path(file).is_file() else _fingerprint(Path(file)))
     plan = Plan(
         name=mark,
         device_id=device,
@@ -102,8 +102,6 @@ async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool
                     await importer.run(lines, first)
         except StoppedError as error:
             raise _stopped(error, importer.counts) from error
-        except (EOFError, zlib.error) as error:
-            raise OSError(f"{file}: after {importer.counts.done:,} lines: {error}") from error
         except asyncio.CancelledError:
             print_note(f"kvctl: interrupted, {importer.counts.done:,} lines are done")
             raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 
@@ -9,8 +10,9 @@ import click
 
 from kvctl.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.output import Table, print_note, show
+from kvctl.output import Table, print_note, show, warn
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft import text_files
 
 
 @click.command(cls=Command)
@@ -40,10 +42,16 @@ def txn(settings: Settings, *, as_document: bool) -> None:
 
     if sys.stdin.isatty():
         print_note("kvctl: a transaction is read from stdin, until Ctrl-D")
-    text = os.fsdecode(sys.stdin.buffer.read())
+    text = _read_stdin()
     asked = parse_json(text) if as_document else parse_text(text, hexadecimal=settings.hex)
     if not (asked.compare or asked.success or asked.failure):
         raise click.UsageError("stdin holds no transaction")
+    if asked.failure and not asked.success and not as_document:
+        warn(
+            "the success branch is empty: requests after the second blank line run only if a comparison fails"
+        )
+    elif asked.failure and not asked.compare:
+        warn("the failure branch never runs, because there is no comparison")
     with connect(settings) as client:
         result = client.kv.txn(compare=asked.compare, success=asked.success, failure=asked.failure)
 
@@ -57,3 +65,15 @@ def txn(settings: Settings, *, as_document: bool) -> None:
     )
     if not result.succeeded:
         click.get_current_context().exit(ExitCode.NOT_FOUND)
+
+
+def _read_stdin() -> str:
+    """Returns stdin like a command-line argument: quoted keys and values may hold any bytes, including CR."""
+    data = sys.stdin.buffer.read()
+    text = "".join(text_files.stream_lines(io.BytesIO(data), "stdin", keep_line_endings=True))
+    try:
+        return os.fsdecode(
+            (text if "\n" in text else text.replace("\r", "\n")).encode(errors="surrogateescape")
+        )
+    except UnicodeEncodeError:
+        raise click.UsageError("stdin is invalid UTF-16: it has an unpaired surrogate") from None

@@ -1,0 +1,197 @@
+"""Input files with one JSON object per line, and the rules for their fields that all imports share.
+
+Field names are case-insensitive, and a null field is absent. Numbers keep their spelling, so that a numeric
+id or value is stored exactly as written.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import sys
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, nullcontext
+from datetime import UTC, datetime
+from typing import Any, BinaryIO
+
+from kvraft import text_files
+
+STDIN = "-"
+EPOCH_SECONDS_MAX = 1e11
+"""Larger timestamps are in a smaller unit."""
+
+_YEAR_2200_S = 7_258_118_400
+_YEAR_10000_S = 253_402_300_800
+_NUMBER = re.compile(r"[+-]?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+_ISO_TIME = re.compile(r"([0-9]{8}|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]{4}-?W[0-9-]+)([T _].+)?")
+_WARNINGS_MAX = 20
+
+
+class BadLineError(ValueError):
+    """A record cannot be imported. `str(error)` is the cause."""
+
+
+@contextmanager
+def open_lines(name: str) -> Iterator[tuple[Iterator[str], BinaryIO]]:
+    """Yields the lines of a file (`-`: stdin), and the raw file, whose position shows the progress."""
+    with nullcontext(sys.stdin.buffer) if name == STDIN else open(name, "rb") as raw:
+        yield text_files.stream_lines(raw, "stdin" if name == STDIN else name), raw
+
+
+class IgnoredFields:
+    """Warns once about each field name that an import does not store."""
+
+    def __init__(self, warn: Callable[[str], None]) -> None:
+        self._warn = warn
+        self._seen: set[str] = set()
+
+    def report(self, number: int, fields: Fields) -> None:
+        for name in fields.unknown:
+            if name not in self._seen and len(self._seen) < _WARNINGS_MAX:
+                self._seen.add(name)
+                self._warn(f"unknown field `{name[:80]}` is not imported (first in line {number:,})")
+
+
+class _Number(str):
+    """A JSON number as it was written."""
+
+    __slots__ = ()
+
+
+def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Builds a JSON object. Raises BadLineError where a repeated name would silently lose a value."""
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        for name, value in pairs:
+            if found[name] != value:
+                raise BadLineError(f"`{name}` occurs twice with different values")
+    return found
+
+
+_DECODER = json.JSONDecoder(object_pairs_hook=unique_fields, parse_int=_Number, parse_float=_Number)
+
+
+class Fields:
+    """One JSON object. Every method raises BadLineError with the name of the field."""
+
+    def __init__(self, values: dict[str, Any], known: Collection[str]) -> None:
+        self._values: dict[str, Any] = {}
+        self.unknown: list[str] = []
+        for written, value in values.items():
+            if value is None:
+                continue
+            name = written if written in known else written.strip().lower()
+            if name not in known:
+                self.unknown.append(written)
+            elif self._values.setdefault(name, value) != value:
+                raise BadLineError(f"`{name}` occurs twice with different values")
+
+    @classmethod
+    def parse(cls, line: str, known: Collection[str]) -> Fields:
+        if problem := text_files.encoding_problem(line):
+            raise BadLineError(problem)
+        hint = "write one object per line (`jq -c .` converts indented JSON, `jq -c '.[]'` an array)"
+        try:
+            values = _DECODER.decode(line.rstrip())
+        except json.JSONDecodeError as error:
+            raise BadLineError(f"it is no JSON: {error.msg}, column {error.colno}; {hint}") from None
+        except RecursionError:
+            raise BadLineError("the JSON is nested too deeply") from None
+        if not isinstance(values, dict):
+            raise BadLineError(f"it is no JSON object; {hint}")
+        return cls(values, known)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._values
+
+    def missing(self, what: str) -> BadLineError:
+        """Returns the error for a missing field. It names the unknown fields, one of which may be meant."""
+        unknown = ", ".join(f"`{name[:80]}`" for name in self.unknown[:_WARNINGS_MAX])
+        return BadLineError(f"it has no {what}" + (f"; unknown fields: {unknown}" if unknown else ""))
+
+    def nested(self, name: str, known: Collection[str]) -> Fields:
+        if not isinstance(self._values[name], dict):
+            raise BadLineError(f"`{name}` is not an object")
+        inner = Fields(self._values[name], known)
+        self.unknown += [f"{name}.{each}" for each in inner.unknown]
+        return inner
+
+    def text(self, name: str, default: str | None = None) -> str:
+        value = self._values.get(name, default)
+        if value is None:
+            raise self.missing(f"`{name}`")
+        if not isinstance(value, str):
+            raise BadLineError(f"`{name}` is not a string or a number")
+        if text_files.encoding_problem(value):
+            raise BadLineError(f"`{name}` has half of a surrogate pair, which is no character")
+        return str(value)
+
+    def identifier(self, name: str, default: str | None = None) -> str:
+        """A string or an integer. 17.0 and 1.2e17 are what remains of an id after conversion to a float."""
+        value = self._values.get(name)
+        if isinstance(value, _Number) and not value.removeprefix("-").isdigit():
+            raise BadLineError(f"`{name}` is {value}; write it as a string or an integer")
+        return self.text(name, default)
+
+    def from_base64(self, name: str) -> bytes:
+        """Standard base64, which may be wrapped. Accepting more would decode plain words to garbage."""
+        text = re.sub("[\r\n]", "", self.text(name).strip())
+        try:
+            return base64.b64decode(text, validate=True)
+        except ValueError:
+            raise BadLineError(f"`{name}` is no base64 (standard alphabet, with padding)") from None
+
+    def from_hex(self, name: str) -> bytes:
+        try:
+            return bytes.fromhex(self.text(name, ""))
+        except ValueError:
+            raise BadLineError(f"`{name}` is not hexadecimal") from None
+
+    def flag(self, name: str) -> bool:
+        value = self._values.get(name) or False
+        if isinstance(value, bool):
+            return value
+        try:
+            return text_files.boolean(str(value).removesuffix(".0"))
+        except ValueError:
+            raise BadLineError(f"`{name}` is {value!r}, not true or false") from None
+
+    def number(self, name: str) -> float | None:
+        """A non-negative number, quoted or not."""
+        text = self.text(name, "").strip()
+        if not text:
+            return None
+        if not _NUMBER.fullmatch(text) or not 0 <= float(text) < 1 << 63:
+            raise BadLineError(f"`{name}` is {text!r}, not a number from 0 to 2**63")
+        return int(text) if text.isdigit() else float(text)
+
+    def time(self, name: str) -> datetime | None:
+        """An ISO 8601 time (UTC by default) or a Unix timestamp."""
+        text = self.text(name, "").strip()
+        if not text:
+            return None
+        try:
+            return _time(text.upper(), is_quoted=not isinstance(self._values[name], _Number))
+        except (ValueError, OverflowError, OSError):
+            raise BadLineError(
+                f"`{name}` is {text!r}; write an RFC 3339 time such as 2026-01-31T08:00:00Z, or seconds or "
+                "milliseconds since 1970"
+            ) from None
+
+
+def _time(text: str, *, is_quoted: bool) -> datetime:
+    if is_quoted and _ISO_TIME.fullmatch(text):
+        parsed = datetime.fromisoformat(re.sub(" ?(UTC|GMT)$", "Z", text))
+        return parsed.astimezone(UTC) if parsed.tzinfo else parsed.replace(tzinfo=UTC)
+    # A short quoted number may be a year or a spreadsheet's day count.
+    if not _NUMBER.fullmatch(text) or (is_quoted and float(text) < 1e8):
+        raise ValueError(text)
+    stamp = float(text)
+    if stamp < EPOCH_SECONDS_MAX:
+        return datetime.fromtimestamp(stamp, UTC)
+    # From 1978 to 2200 only one unit fits, and dates such as 202601310800 or 20260131080000 fit none.
+    for per_second in (1e3, 1e6, 1e9):
+        if _YEAR_10000_S / 1e3 <= stamp / per_second < _YEAR_2200_S:
+            return datetime.fromtimestamp(stamp / per_second, UTC)
+    raise ValueError(text)

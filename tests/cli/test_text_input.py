@@ -1,0 +1,34 @@
+"""Transactions and audit exports as editors and shells write them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.cli.served import Served
+
+
+def test_a_transaction_in_utf_16(served: Served) -> None:
+    result = served.run("txn", stdin='missing("k")\r\n\r\nput k "é\r!"\r\n'.encode("utf-16"))
+    assert (result.exit_code, result.stderr) == (0, "")
+    with served.client() as client:
+        assert client.kv.get(b"k").kv.value == "é\r!".encode()
+
+
+def test_a_stray_blank_line_in_a_transaction_is_reported(served: Served) -> None:
+    assert "success branch is empty" in served.run("txn", stdin=b'missing("k")\n\n\nput k v\n').stderr
+    assert "failure branch never runs" in served.run("txn", stdin=b"\nput a 1\n\nput b 2\n").stderr
+
+
+def test_a_repeated_field_of_a_transaction_is_rejected(served: Served) -> None:
+    result = served.run("txn", "--json", stdin=b'{"compare":[{"key":"k","version":1}],"compare":[]}')
+    assert (result.exit_code, "`compare` occurs twice" in result.stderr) == (2, True)
+
+
+def test_an_audit_export_with_blank_lines(served: Served, tmp_path: Path) -> None:
+    served.run("device", "add", "ann", "phone")
+    served.run("user", "erase", "ann", "--yes")
+    exported, file = served.run("audit", "export").stdout, tmp_path / "audit.jsonl"
+    for text, code in ((exported, 0), (exported.replace('"sha256": "', '"sha256": "00'), 1)):
+        file.write_text(f"\n{text}\n", encoding="utf-16", newline="\r\n")
+        assert served.run("audit", "verify", str(file)).exit_code == code
+    assert served.run("user", "audit").stdout.split()[:4] == ["REVISION", "TIME", "ACTION", "USER"]
