@@ -261,6 +261,10 @@ bench-hostile: install ## what floods of bad clients cost a good one, and the no
 
 USERS ?= 10000 100000
 
+.PHONY: bench-migration
+bench-migration: install ## time and peak heap of a migration from data format 2 (USERS=)
+	$(BIN)/python -m bench.migration $(USERS:%=--users=%)
+
 .PHONY: scale
 scale: install ## what does not stay flat: USERS=1000000, or several sizes
 	$(BIN)/python -m bench.scale $(foreach users,$(USERS),--users=$(users))

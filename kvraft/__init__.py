@@ -33,6 +33,7 @@ What they share, and the processes around them:
     tls                  encrypted links, for clients and among nodes
     testing              the same for the tests of applications
     rescue               what can be done with data directories when a majority is lost
+    migrations           converts data directories and backups of earlier releases
     invitation           what a new node is told to join a cluster
     backup, digest       what the file of a backup is, and the hashes of rows
     scheduled_backups    those that a cluster makes by itself

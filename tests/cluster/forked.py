@@ -29,7 +29,7 @@ class ForkedNode:
 
     def __init__(self, arguments: Sequence[str], log: Path) -> None:
         """`arguments` follow the word kvraft."""
-        self._process = _FORKS.Process(target=_run, args=(arguments, log), daemon=True)
+        self._process = _FORKS.Process(target=run_node, args=(arguments, log), daemon=True)
         self._process.start()
         self._reading = threading.Lock()
         """The exit code can be read once, which `poll` and `wait` may do at the same time."""
@@ -64,7 +64,7 @@ class ForkedNode:
         self.send_signal(signal.SIGTERM)
 
 
-def _run(arguments: Sequence[str], log: Path) -> None:
+def run_node(arguments: Sequence[str], log: Path) -> None:
     descriptor = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
     for standard in (1, 2):
         os.dup2(descriptor, standard)

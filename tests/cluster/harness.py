@@ -219,6 +219,11 @@ class Cluster:
         """Waits for the process and returns its exit code."""
         return await asyncio.wait_for(asyncio.to_thread(self.processes[node_id].wait), PATIENCE_S)
 
+    async def status(self, node_id: int) -> Status:
+        """The status of a running node, however long it takes to respond."""
+        async with self.admin(node_id) as client:
+            return await client.cluster.status()
+
     async def statuses(self, *node_ids: int) -> list[Status]:
         """The status of every node that answers."""
         found: list[Status] = []

@@ -32,7 +32,7 @@ async def _names(cluster: Cluster, node_id: int, peer: int) -> None:
     """The status of a node names a peer that it refused, and its log has a line."""
 
     async def is_named() -> bool:
-        (status,) = await cluster.statuses(node_id)
+        status = await cluster.status(node_id)
         return (AlarmKind.PEER_REFUSED, peer) in {(alarm.kind, alarm.member_id) for alarm in status.alarms}
 
     await eventually(is_named, f"node {node_id} names node {peer}")

@@ -39,7 +39,7 @@ def test_a_follower_whose_log_is_gone_catches_up_by_snapshot(tmp_path: Path) -> 
         async with Cluster(tmp_path, flags=SMALL_LOG) as cluster, cluster.client() as client:
             await _write(client, 100)
             away = (await cluster.followers())[0]
-            (status,) = await cluster.statuses(away)
+            status = await cluster.status(away)
             await cluster.kill(away)
             async with cluster.client(*(each for each in cluster.node_ids if each != away)) as rest:
                 await _write(rest, 1_000, prefix=b"later")
@@ -57,7 +57,7 @@ def test_a_snapshot_that_is_cut_off_is_sent_again(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, flags=SMALL_LOG) as cluster, cluster.client() as client:
             away = (await cluster.followers())[0]
-            (status,) = await cluster.statuses(away)
+            status = await cluster.status(away)
             await cluster.kill(away)
             async with cluster.client(*(each for each in cluster.node_ids if each != away)) as rest:
                 await _write(rest, 300, size_bytes=200_000)
@@ -250,16 +250,25 @@ def test_a_node_whose_disk_forgot_what_it_acknowledged_says_so_and_counts_for_no
     may do that, and no log alone can see it. The leader, which counted on it, can."""
 
     async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
+        # Only this leader knows what was acknowledged, so a slow restart must not depose it.
+        async with (
+            Cluster(tmp_path, flags=["--election-timeout-ms=3000"]) as cluster,
+            cluster.client() as client,
+        ):
             await _write(client, 50)
-            await cluster.assert_equal_states()
-            victim = (await cluster.followers())[0]
-            await cluster.kill(victim)
+            await _all_known(client)
+            victim, other = await cluster.followers()
+            async with cluster.client(await cluster.leader()) as at_leader:
+                cluster.signal(other, signal.SIGSTOP)
+                await at_leader.kv.put(b"last", b"committed by the victim's acknowledgement")
+                await cluster.kill(victim)
+                cluster.signal(other, signal.SIGCONT)
             segment = next((cluster.data_directory(victim) / "log").glob("*.log"))
-            end = len(segment.read_bytes().rstrip(b"\0"))
+            data = segment.read_bytes()
+            cut = data.index(b"the victim's acknowledgement")
             with segment.open("r+b") as file:
-                file.seek(end - 5)
-                file.write(bytes(5))
+                file.seek(cut)
+                file.write(bytes(len(data) - cut))
             cluster.start(victim)
             await cluster.said(victim, "lost acknowledged data")
             await client.kv.put(b"the others", b"go on")

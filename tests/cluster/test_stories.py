@@ -45,7 +45,7 @@ async def checked_rows(cluster: Cluster) -> int:
 
 async def stored_bytes(cluster: Cluster) -> int:
     """How much the state of the leader is, in memory and on disk."""
-    (status,) = await cluster.statuses(await cluster.leader())
+    status = await cluster.status(await cluster.leader())
     return status.memory_table_bytes + status.state_bytes
 
 

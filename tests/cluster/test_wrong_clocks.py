@@ -37,5 +37,5 @@ def test_a_wrong_clock_ends_nothing_and_tells_nothing_wrong(tmp_path: Path) -> N
 
 
 async def _names_clock(cluster: Cluster) -> bool:
-    (status,) = await cluster.statuses(WRONG)
+    status = await cluster.status(WRONG)
     return [(each.kind, each.member_id) for each in status.alarms] == [(AlarmKind.CLOCK_SKEW, WRONG)]

@@ -7,6 +7,7 @@ set off (`perform`), and whether a failed call may, must or must not stop the no
 from __future__ import annotations
 
 import asyncio
+import signal
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -70,6 +71,11 @@ class Scene:
         """Whether the state on the victim's disk includes everything."""
         statuses = await self.cluster.statuses(self.victim)
         return any(status.flushed_index == status.last_log_index for status in statuses)
+
+    async def fill(self, size_bytes: int, *node_ids: int) -> None:
+        """A write before any fault. It is repeated with another key if an election or a timeout interrupts
+        it."""
+        await eventually(lambda: self.put(size_bytes, *node_ids), "a write before any fault")
 
     async def put(self, size_bytes: int, *node_ids: int) -> bool:
         """A write of a new key through these nodes, or any: whether it was acknowledged."""
@@ -209,7 +215,7 @@ class HistoryChange(Operation):
 
     async def prepare(self, scene: Scene) -> None:
         for _ in range(2):  # else the first flush of a node that was killed makes the file
-            assert await scene.put(300), "a write before any fault"
+            await scene.fill(300)
             await eventually(scene.is_flushed, "the state is flushed")
         await scene.cluster.kill(scene.victim)
         scene.cluster.start(scene.victim)
@@ -275,7 +281,7 @@ class Compaction(Operation):
         while begun < 3 or len(scene.segments()) < 4 or spare.exists():
             active = scene.segments()[-1]
             while scene.segments()[-1] == active:
-                assert await scene.put(_VALUE_BYTES), "a write before any fault"
+                await scene.fill(_VALUE_BYTES)
             begun += 1
 
     def files(self, scene: Scene) -> Files:
@@ -318,7 +324,7 @@ class Erasure(Operation):
         """Erasures that a fault held up are done with first."""
         async with scene.cluster.client(scene.victim) as client:
             await client.sessions.register_device(self._user, "phone")
-        assert await scene.put(_VALUE_BYTES), "a write before any fault"
+        await scene.fill(_VALUE_BYTES)
 
         async def settled() -> bool:
             return await self._is_clean(scene)
@@ -385,7 +391,7 @@ class SnapshotInstall(Operation):
     async def prepare(self, scene: Scene) -> None:
         cluster = scene.cluster
         await scene.assert_tidy()  # the state before may still be on its way out
-        (before,) = await cluster.statuses(scene.victim)
+        before = await cluster.status(scene.victim)
         await cluster.kill(scene.victim)
         await cluster.leader(among=scene.others)
         await asyncio.gather(*(scene.put(_VALUE_BYTES, *scene.others) for _ in range(24)))
@@ -394,12 +400,13 @@ class SnapshotInstall(Operation):
             if any(
                 s.first_log_index <= before.last_log_index + 1 for s in await cluster.statuses(*scene.others)
             ):
-                assert await scene.put(_VALUE_BYTES, *scene.others)
+                await scene.fill(_VALUE_BYTES, *scene.others)
                 return False
             return True
 
         await eventually(gone, "the others drop the log that the victim needs")
         cluster.start(scene.victim)
+        cluster.signal(scene.victim, signal.SIGSTOP)  # or it may install the snapshot before strace attaches
 
     def files(self, scene: Scene) -> Files:
         (present,) = scene.state_directory.iterdir()
@@ -423,6 +430,7 @@ class SnapshotInstall(Operation):
             statuses = await scene.cluster.statuses()
             return len(statuses) == self.nodes and len({s.applied_index for s in statuses}) == 1
 
+        scene.cluster.signal(scene.victim, signal.SIGCONT)
         await scene.until(caught_up, "the follower has caught up")
 
     async def repeat(self, scene: Scene) -> None:

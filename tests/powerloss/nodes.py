@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import random
 import re
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -39,7 +41,7 @@ _STOPPED_LOOKS = 20
 
 
 class TracedNodes:
-    """Nodes of one cluster, children of one shell that strace follows. Use as a context manager."""
+    """Nodes of one cluster, children of one launcher that strace follows. Use as a context manager."""
 
     def __init__(self, directory: Path, count: int) -> None:
         self.directory = directory
@@ -48,9 +50,10 @@ class TracedNodes:
         self._pids: dict[int, int] = {}
 
     def __enter__(self) -> TracedNodes:
-        with (self.directory / "shell.log").open("wb") as complaints:
-            self._shell = subprocess.Popen(
-                [*strace.command(self.trace), "sh"],
+        with (self.directory / "launcher.log").open("wb") as complaints:
+            self._launcher = subprocess.Popen(
+                [*strace.command(self.trace), sys.executable, "-m", "tests.powerloss.launcher"],
+                cwd=Path(__file__).parents[2],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=complaints,
@@ -63,8 +66,8 @@ class TracedNodes:
     ) -> None:
         for pid in self._pids.values():
             os.kill(pid, signal.SIGKILL)
-        # The shell ends with its input, once its children have; strace ends with the shell.
-        self._shell.communicate("wait\n", timeout=PATIENCE_S)
+        # The launcher ends with its input, once its children have; strace ends with the launcher.
+        self._launcher.communicate(timeout=PATIENCE_S)
 
     def data_directory(self, node_id: int) -> Path:
         """Alone in a directory of its own, so that what happens to that is this node's doing."""
@@ -86,8 +89,7 @@ class TracedNodes:
             members=self.members,
         )
         flags = FLAGS if len(self.members) == 1 else (*FLAGS, ELECTION_TIMEOUT)
-        words = " ".join(f"'{word}'" for word in (*command, *flags))
-        answer = self._ask(f"{words} >{self._log(node_id)} 2>&1 & echo $!")
+        answer = self._ask("start", str(self._log(node_id)), *command[3:], *flags)
         self._pids[node_id] = int(answer)
 
     def log(self, node_id: int) -> str:
@@ -98,7 +100,7 @@ class TracedNodes:
         """SIGTERM, and an orderly end."""
         pid = self._pids.pop(node_id)
         os.kill(pid, signal.SIGTERM)
-        code = self._ask(f"wait {pid}; echo $?")
+        code = self._ask("wait", pid)
         assert code == "0", f"node {node_id} ended with {code}: {self.log(node_id)[-2_000:]}"
 
     def kill(self, node_id: int) -> None:
@@ -111,17 +113,17 @@ class TracedNodes:
             looks = looks + 1 if _is_stopped(pid) else 0
             assert time.monotonic() < deadline, f"node {node_id} does not stop"
         os.kill(pid, signal.SIGKILL)
-        self._ask(f"wait {pid}; echo $?")
+        self._ask("wait", pid)
 
     def _log(self, node_id: int) -> Path:
         return self.directory / f"node{node_id}.log"
 
-    def _ask(self, command: str) -> str:
-        assert self._shell.stdin is not None
-        assert self._shell.stdout is not None
-        self._shell.stdin.write(command + "\n")
-        self._shell.stdin.flush()
-        return self._shell.stdout.readline().strip()
+    def _ask(self, *command: str | int) -> str:
+        assert self._launcher.stdin is not None
+        assert self._launcher.stdout is not None
+        self._launcher.stdin.write(json.dumps(command) + "\n")
+        self._launcher.stdin.flush()
+        return self._launcher.stdout.readline().strip()
 
 
 class Load:
