@@ -92,7 +92,12 @@ def start_node(
 
 
 def start_gateway(
-    *, directory: Path, members: Mapping[int, MemberAddresses], address: str, tls: TlsFiles | None
+    *,
+    directory: Path,
+    members: Mapping[int, MemberAddresses],
+    address: str,
+    tls: TlsFiles | None,
+    origins: Iterable[str] = (),
 ) -> subprocess.Popen[bytes]:
     """Starts a gateway that serves HTTP at `address`, with its log appended to `directory`/gateway.log, and
     stops as nodes do. `tls`: what it shows to them."""
@@ -101,6 +106,7 @@ def start_gateway(
         *(sys.executable, "-m", "kvraft", "gateway", "--stop-at-eof", f"--listen={address}"),
         f"--endpoints={','.join(member.client_address for member in members.values())}",
         *(f"--{name}-file={path}" for name, path in files.items()),
+        *(f"--allow-origin={origin}" for origin in origins),
     ]
     with gateway_log_path(directory).open("ab") as log:
         return _start(command, log, environment())

@@ -141,6 +141,14 @@ def check(file: Path | None, initial_members: tuple[str, ...], insecure: bool, *
     kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
     """
     config, _ = or_refuse(lambda: read_flags(file, initial_members, insecure=insecure, flags=flags))
+    from kvraft.tls.files import TlsError
+    from kvraft.tls.node import NodeTls
+
+    try:
+        for warning in NodeTls(config).check():
+            click.echo(f"warning: {warning}", err=True)
+    except TlsError as error:
+        refuse(str(error))
     click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")
 
 
@@ -183,6 +191,14 @@ def show_config(
 )
 @click.option("--gateway", is_flag=True, help="Serve REST too, at the port behind those of the nodes.")
 @click.option(
+    "--allow-origin",
+    "origins",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Allow pages from this origin, such as http://localhost:8000, to call the gateway. Repeatable; "
+    "implies --gateway.",
+)
+@click.option(
     "--etcd",
     "etcd_address",
     is_flag=False,
@@ -198,6 +214,7 @@ def dev(
     secure: bool,
     auth: bool,
     gateway: bool,
+    origins: tuple[str, ...],
     etcd_address: str | None,
 ) -> None:
     """Runs a cluster on this machine until Ctrl-C, and keeps its data for the next time.
@@ -216,6 +233,7 @@ def dev(
         gateway=gateway,
         etcd_address=etcd_address,
         auth=auth,
+        origins=origins,
     )
     sys.exit(code)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -59,12 +59,13 @@ def run(
     gateway: bool = False,
     etcd_address: str | None = None,
     auth: bool = False,
+    origins: Sequence[str] = (),
 ) -> int:
     """Runs the cluster until a signal; the exit code. With `secure` links are encrypted, with certificates
     that lie beside the data. With `gateway` there is one, at the port behind those of the nodes. With
     `etcd_address` etcd's clients are served there. `auth` implies `secure` and `gateway`, and enables
     RBAC."""
-    secure, gateway = secure or auth, gateway or auth
+    secure, gateway = secure or auth, gateway or auth or bool(origins)
     members = loopback_members(nodes, base_port)
     gateway_address = f"127.0.0.1:{base_port + 2 * nodes}" if gateway else None
     try:
@@ -98,6 +99,7 @@ def run(
             credentials,
             gateway_address=gateway_address,
             etcd_address=etcd_address,
+            origins=origins,
         )
     )
 
@@ -158,6 +160,7 @@ async def _run(
     *,
     gateway_address: str | None,
     etcd_address: str | None,
+    origins: Sequence[str],
 ) -> int:
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -184,7 +187,7 @@ async def _run(
             await _enable_auth(credentials, endpoints, data_directory, nodes, stopping)
         if gateway_address is not None and not stopping.is_set():
             process = start_gateway(
-                directory=data_directory, members=members, address=gateway_address, tls=tls
+                directory=data_directory, members=members, address=gateway_address, tls=tls, origins=origins
             )
             gateway = _Child("gateway", gateway_address, gateway_log_path(data_directory), process)
         async with AsyncExitStack() as stack:
