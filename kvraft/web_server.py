@@ -10,9 +10,7 @@ import asyncio
 import os
 import socket
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from contextlib import asynccontextmanager
 from typing import Protocol
 
 import structlog
@@ -22,8 +20,7 @@ from starlette.types import ASGIApp, Message
 
 from kvraft import addresses, descriptors, exit_codes, signals
 from kvraft.heap import collect_rarely
-from kvraft.text_files import read_pem
-from kvraft.tls.files import TlsError, WatchedFiles
+from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles
 from kvraft.tls.renewal import until_renewed
 from kvraft.usage import refuse
 from kvraft.web import STOP_GRACE_S, WebSettings
@@ -75,21 +72,12 @@ def serve(app: ASGIApp, settings: WebSettings, control: Control | None = None) -
         refuse(str(errors.exceptions[0]))
 
 
-def _plain_pem(path: Path | None, copies: ExitStack) -> Path | None:
-    """Returns `path`, or a private temporary copy if it has an encoding that h2corn cannot read."""
-    if path is None or (pem := read_pem(path)) == path.read_bytes():
-        return path
-    copy = Path(copies.enter_context(TemporaryDirectory(prefix="kvraft-"))) / path.name
-    copy.write_bytes(pem)
-    return copy
-
-
-def _config(settings: WebSettings, listening: socket.socket, copies: ExitStack) -> Config:
+def _config(settings: WebSettings, listening: socket.socket, files: TlsFiles) -> Config:
     return Config(
         bind=(f"fd://{listening.fileno()}",),
-        certfile=_plain_pem(settings.tls_cert_file, copies),
-        keyfile=_plain_pem(settings.tls_key_file, copies),
-        ca_certs=_plain_pem(settings.tls_client_ca_file, copies),
+        certfile=files.cert_file,
+        keyfile=files.key_file,
+        ca_certs=files.ca_file,
         cert_reqs="none" if settings.tls_client_ca_file is None else "required",
         grpc=True,
         runtime_threads=1,  # Python's own thread is the busy one
@@ -129,8 +117,8 @@ async def _serve(
     async def start() -> Server:
         serving = None
         try:
-            with ExitStack() as copies:
-                new = Server(app, _config(settings, listening, copies))
+            with shown.pem.as_files() as files:
+                new = Server(app, _config(settings, listening, files))
                 serving = asyncio.create_task(new.serve())
                 await new.wait_started()
         except BaseException as error:

@@ -12,12 +12,17 @@ which go through; the gateway has no rights by itself.
     parsing       bounds on the cost of parsing and decompression
     transcoding   from HTTP to the messages of the contract, and back
     reading       JSON that callers write
-    backend       asks the cluster, for each caller apart
+    backend       finds the caller for a token
+    callers       calls the cluster with one caller's token
+    pool          connections to the nodes, shared by all callers
+    routing       chooses the node for a stream
     batch_calls   gathers what no pipeline carries
     cache         keys in memory, for reads that take old values
     streams       events that go on until the caller leaves
     changes       of keys, and how far one was told
     sockets       the same for receivers that talk back, over a WebSocket
+    tickets       credentials for EventSource
+    identity      the subject of a token and the origin of a page
     open_streams  what goes on, so that it can be ended
     unary         calls of generated clients, which speak gRPC
     relay         and their streams, passed to a node as they are

@@ -22,6 +22,7 @@ from kvraft.gateway.policy import Policy, read_policy
 from kvraft.gateway.problems import stopping
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
+from kvraft.gateway.tickets import Tickets
 from kvraft.operations import names_of_rpcs
 from kvraft.web import STOP_GRACE_S
 
@@ -37,7 +38,7 @@ class Gateway:
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
         self._shared = Shared(backend, self._streams)
-        rest = Rest(self._shared, settings.origins)
+        rest = Tickets(backend, settings.origins, Rest(self._shared, settings.origins))
         self._rest = let_in(settings.origins, rest) if settings.origins else rest
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -123,4 +124,7 @@ def application(settings: GatewaySettings) -> Gateway:
     """Returns what serves HTTP. Raises ValueError, TlsError."""
     policy = _policy_of(settings)
     cached = [prefix.encode() for prefix in settings.cached]
-    return Gateway(Backend(settings.endpoints, settings.tls, settings.timeout_s, policy, cached), settings)
+    backend = Backend(
+        settings.endpoints, settings.tls, settings.timeout_s, policy, cached, insecure=settings.insecure
+    )
+    return Gateway(backend, settings)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection
 from contextlib import suppress
 
@@ -12,8 +11,6 @@ from starlette.datastructures import Headers
 from kvraft.v1 import auth_pb2
 
 WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
-
-_FORWARDED_HOST = re.compile(r'\bhost="?([^";,]+)', re.IGNORECASE)
 
 
 def subject_of(token: str, verified: auth_pb2.WhoAmIResponse) -> tuple[str, str]:
@@ -25,21 +22,11 @@ def subject_of(token: str, verified: auth_pb2.WhoAmIResponse) -> tuple[str, str]
 
 
 def is_trusted_origin(headers: Headers, origins: Collection[str]) -> bool:
-    """Returns whether a request comes from the gateway's own origin, one of `origins`, or no page at all.
-
-    Forwarding headers are trusted from any peer: a page cannot set them on a WebSocket or EventSource, and
-    CORS does not allow them."""
+    """Returns whether a request comes from the gateway's own origin, one of `origins`, or no page at all."""
     origin, site = headers.get("origin"), headers.get("sec-fetch-site")
     if origin in origins:
         return True
     if site is not None:
         return site in ("same-origin", "none")
-    if origin is None:
-        return True
-    hosts = [headers.get("host", ""), *headers.get("x-forwarded-host", "").split(",")]
-    hosts += _FORWARDED_HOST.findall(headers.get("forwarded", ""))
-    return any(
-        origin == f"{scheme}://{host.strip().lower().removesuffix(default_port)}"
-        for host in hosts
-        for scheme, default_port in (("http", ":80"), ("https", ":443"))
-    )
+    host = headers.get("host", "").lower()
+    return origin in (None, f"http://{host.removesuffix(':80')}", f"https://{host.removesuffix(':443')}")

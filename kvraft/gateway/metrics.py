@@ -103,7 +103,7 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         Kind.GAUGE,
         "kvraft_gateway_callers",
-        "Tokens whose connections to the cluster are kept.",
+        "Distinct tokens that are in use or were used recently.",
         lambda seen: seen.backend.callers,
     ),
     Metric(
@@ -123,9 +123,14 @@ METRICS: tuple[Metric[Seen], ...] = (
 
 
 async def serve(listening: socket.socket, seen: Seen, until: asyncio.Event) -> None:
-    """Answers Prometheus until the event is set."""
+    """Serves metrics and health probes, also over HTTP/1.0, until the event is set."""
 
     async def answer(request: Request) -> Response:
+        if request.path == "/livez":
+            return Response("ok\n")
+        if request.path == "/readyz":
+            is_ready = not seen.streams.is_stopping and await seen.backend.is_connected()
+            return Response("ok\n") if is_ready else Response("not ready\n", status=503)
         if request.path != "/metrics":
             return Response("/metrics\n", status=404)
         body, content_type = exposition.encode(exposition.read(METRICS, seen), request.accept)

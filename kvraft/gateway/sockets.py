@@ -3,7 +3,7 @@
 It is ReceiveMessages in JSON, and what holds for a stream of a generated client holds here: a text is a
 request or an answer, whoever opened the device's last session receives, and what is not acknowledged comes
 again. The credentials are a header, or, as browsers cannot send one, the first text:
-{"authorization": "Bearer ..."}.
+{"authorization": "Bearer ..."}. Sent again later, it refreshes the token without interrupting deliveries.
 """
 
 from __future__ import annotations
@@ -11,21 +11,34 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Collection
+from contextlib import suppress
 
 import grpc.aio
+import structlog
+from starlette.responses import Response
 from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
 
 from kvraft.authorization import token_in
 from kvraft.client.errors import KvraftError
-from kvraft.client.wire.status import error_of_attempt
-from kvraft.gateway.backend import Backend, method_of
+from kvraft.client.wire.attempts import is_retried
+from kvraft.client.wire.endpoint import Endpoint
+from kvraft.client.wire.method import Method
+from kvraft.client.wire.status import error_from_status
+from kvraft.errors import RequestError
+from kvraft.gateway.backend import Backend, Caller, method_of
+from kvraft.gateway.calls import token_of
+from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.problems import Problem, problem_of
-from kvraft.gateway.reading import invalid, read
+from kvraft.gateway.parsing import invalid
+from kvraft.gateway.pool import new_client_id
+from kvraft.gateway.problems import TYPE, Problem, problem_of, stopping
+from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.relay import Call, reached
+from kvraft.gateway.routing import Way
 from kvraft.gateway.transcoding import json_of
-from kvraft.v1 import message_pb2
-from kvraft.wire.status import unexpected
+from kvraft.reasons import Reason
+from kvraft.v1 import auth_pb2, message_pb2
+from kvraft.wire.pace import Pace
 
 PATH = "/v1/socket"
 _RECEIVE = method_of(
@@ -35,89 +48,179 @@ FIRST_S = 10.0
 """For a caller to say something at all."""
 _CODE = 4_000
 """What the status of a failure is added to, to say why the socket is closed."""
+_AUTHORIZATION_CHARACTERS_MAX = 16 << 10
+
+_log = structlog.get_logger(__name__)
+_log_pace = Pace(1)
 
 
 async def serve(
     backend: Backend, streams: OpenStreams, socket: WebSocket, origins: Collection[str] = ()
 ) -> None:
     """Answers until one side goes. `origins`: whose pages may call."""
-    if socket.url.path != PATH or _is_foreign(socket, origins):
-        await socket.close()  # before it is accepted: 403
+    if (refusal := _check_handshake(socket, origins)) is not None:
+        await socket.send_denial_response(Response(refusal.body, refusal.status, media_type=TYPE))
         return
     await socket.accept()
-    with streams.open("sockets") as end:
-        await _serve(backend, socket, end)
-
-
-async def _serve(backend: Backend, socket: WebSocket, end: asyncio.Future[None]) -> None:
-    """Answers until one side goes, or it is to end."""
-    try:
-        await _receive(backend, socket, end)
-        problem = Problem(503, "SHUTTING_DOWN", "this gateway is stopping; come again")
-    except (WebSocketDisconnect, OSError):
-        return
-    except Problem as refusal:
-        problem = refusal
-    except KvraftError as error:
-        problem = problem_of(error)
-    except Exception as error:  # noqa: BLE001 - whatever it is, its text must reach neither caller nor log
-        unexpected(error, PATH)
-        problem = Problem(500, "INTERNAL", "the gateway failed; its log says why", applied="unknown")
-    if socket.application_state is WebSocketState.CONNECTED:
-        await socket.send_text(f'{{"problem":{problem.body.decode()}}}')
-        await socket.close(_CODE + problem.status)
-
-
-def _is_foreign(socket: WebSocket, origins: Collection[str]) -> bool:
-    """Returns whether the page of somebody else calls: browsers let it."""
-    origin, host = socket.headers.get("origin"), socket.headers.get("host")
-    own = (None, f"http://{host}", f"https://{host}")
-    return not (origin in own or origin in origins or "*" in origins)
-
-
-async def _receive(backend: Backend, socket: WebSocket, end: asyncio.Future[None]) -> None:
-    """Passes on both directions until it is to end. Raises what ends it before."""
-    authorization, first = socket.headers.get("authorization", ""), None
-    if not authorization:
-        authorization, first = await _first(socket)
-    caller = await backend.caller(token_in(authorization), _RECEIVE.name)
-    with caller.waiting() as way:
-        endpoint = await reached(way.leader, way.failover.pacing)
-        call = endpoint.relay(_RECEIVE.path, (), None)
-        asking = asyncio.create_task(_ask(socket, call, first))
-        answering = asyncio.create_task(_answer(socket, call))
-        leaving = asyncio.create_task(way.leader.is_another_than(endpoint))
+    receiver = _Receiver(backend, socket)
+    with streams.open("sockets") as end, suppress(WebSocketDisconnect):
         try:
-            await asyncio.wait((asking, answering, leaving, end), return_when=asyncio.FIRST_COMPLETED)
-            for task in (answering, asking):
+            await receiver.run(end)
+        except (WebSocketDisconnect, OSError):
+            return
+        except Exception as error:  # noqa: BLE001 - `problem_of` logs unexpected errors
+            problem = problem_of(error, in_flight=receiver.has_acknowledged)
+            if socket.application_state is WebSocketState.CONNECTED:
+                await socket.send_text(f'{{"problem":{problem.body.decode()}}}')
+                await socket.close(_CODE + problem.status, problem.reason)
+
+
+def _check_handshake(socket: WebSocket, origins: Collection[str]) -> Problem | None:
+    """Returns the reason to refuse a handshake, if there is one."""
+    if socket.scope["path"] != PATH:
+        return Problem(404, "NOT_FOUND", f"the only WebSocket endpoint is {PATH}")
+    if "*" in origins or is_trusted_origin(socket.headers, origins):
+        return None
+    detail = (
+        "the Origin header does not match the Host header. Behind a proxy, forward the host and port "
+        "(nginx: `proxy_set_header Host $http_host`); for another origin, use --allow-origin"
+    )
+    with suppress(RequestError):  # browsers hide the response from the page, so the log has to explain it
+        _log_pace.take(1)
+        origin, host = (socket.headers.get(name, "")[:200] for name in ("origin", "host"))
+        _log.warning("WebSocket refused", problem=detail, origin=origin, host=host)
+    return Problem(403, "FORBIDDEN", detail)
+
+
+class _Receiver:
+    """One socket and its stream at the leader."""
+
+    _caller: Caller
+    _way: Way
+    _endpoint: Endpoint
+    """The leader, with the socket's current token."""
+
+    def __init__(self, backend: Backend, socket: WebSocket) -> None:
+        self._backend = backend
+        self._socket = socket
+        self._client_id = new_client_id()
+        self._subject: tuple[str, str] | None = None
+        self.has_acknowledged = False
+        """Whether an acknowledgement was forwarded, which may have been applied."""
+
+    async def run(self, end: asyncio.Future[None]) -> None:
+        """Relays both directions. Always ends by raising the reason."""
+        token, first = await _credentials(self._socket)
+        self._caller = await self._backend.caller(token, _RECEIVE.name)
+        with self._caller.waiting() as self._way:
+            self._endpoint = await reached(self._way.leader, self._way.failover.pacing)
+            try:
+                await self._authenticate(token)
+                await self._relay(first, end)
+            except grpc.aio.AioRpcError as status:
+                raise await self._cause_of(status) from None
+
+    async def _authenticate(self, token: str) -> auth_pb2.WhoAmIResponse:
+        """Has the leader verify a token, and apply it to the open stream, which has the same client ID.
+        Raises AioRpcError, Unauthenticated, Problem."""
+        self._way.leader.headers = headers = self._backend.headers(token, self._client_id)
+        self._endpoint = self._way.pool.endpoint(self._endpoint.address, headers)
+        verified = await self._who_am_i()
+        subject = subject_of(token, verified) if verified.enabled else None
+        if subject is not None and self._subject not in (None, subject):
+            raise Problem(403, "FORBIDDEN", "the new token is for another user or device; open a new socket")
+        self._subject = subject
+        return verified
+
+    async def _who_am_i(self) -> auth_pb2.WhoAmIResponse:
+        method: Method[auth_pb2.WhoAmIResponse] = method_of(WHO_AM_I)
+        return await self._endpoint.unary(method, auth_pb2.WhoAmIRequest(), self._backend.timeout_s)
+
+    async def _cause_of(self, status: grpc.aio.AioRpcError) -> KvraftError:
+        """Returns why the stream ended. An expired or revoked token is reported as such."""
+        error = self._error_of(status)
+        if error.reason == Reason.RIGHTS_CHANGED.name:
+            try:
+                await self._who_am_i()
+            except grpc.aio.AioRpcError as refusal:
+                return self._error_of(refusal)
+        elif is_retried(error):
+            self._way.leader.leave(self._endpoint)
+        return error
+
+    def _error_of(self, status: grpc.aio.AioRpcError) -> KvraftError:
+        # `has_acknowledged` decides `applied`.
+        return error_from_status(status, call=_RECEIVE.name, writes=False, endpoint=self._endpoint.address)
+
+    async def _relay(self, first: str | None, end: asyncio.Future[None]) -> None:
+        call = self._endpoint.relay(_RECEIVE.path, (), None)
+        tasks = (
+            asyncio.create_task(self._forward_responses(call)),
+            asyncio.create_task(self._forward_requests(call, first)),
+            asyncio.create_task(self._way.leader.is_another_than(self._endpoint)),
+        )
+        try:
+            await asyncio.wait((*tasks, end), return_when=asyncio.FIRST_COMPLETED)
+            for task in tasks:
                 if task.done():
                     task.result()
-            if leaving.done():
-                raise Problem(503, "CONNECTION_LOST", "another node leads: come again")
-        except grpc.aio.AioRpcError as status:
-            way.leader.leave(endpoint)
-            raise error_of_attempt(status, _RECEIVE, endpoint.address) from None
         finally:
             call.cancel()
-            for task in (answering, asking, leaving):
+            for task in tasks:
                 task.cancel()
-            await asyncio.gather(answering, asking, leaving, return_exceptions=True)
+            await asyncio.gather(*tasks, return_exceptions=True)
+        raise stopping() if end.done() else Problem(503, "CONNECTION_LOST", "the leader changed; reconnect")
+
+    async def _forward_requests(self, call: Call, text: str | None) -> None:
+        """Forwards requests at the pace of the node. Raises WebSocketDisconnect when the caller leaves."""
+        while True:
+            if text is not None:
+                request = await read_off_loop(text, message_pb2.ReceiveMessagesRequest())
+                self.has_acknowledged |= any(each.HasField("acknowledge") for each in request.commands)
+                # If the stream has ended, the other direction reports why.
+                with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
+                    await call.write(request.SerializeToString())
+            token, text = _split(await _heard(self._socket))
+            if token is not None:
+                self._caller.allowance.take(_RECEIVE.name)
+                verified = await self._authenticate(token)
+                expires = verified.HasField("expire_time")
+                expiry = {"expireTime": verified.expire_time.ToJsonString()} if expires else {}
+                await self._socket.send_json({"authorized": expiry})
+
+    async def _forward_responses(self, call: Call) -> None:
+        while isinstance(encoded := await call.read(), bytes):
+            response = message_pb2.ReceiveMessagesResponse.FromString(encoded)
+            for event in response.events:
+                if event.HasField("closed"):
+                    event.closed.ClearField("leader_address")
+                    if event.closed.reason == Reason.NOT_LEADER.name:
+                        self._way.leader.leave(self._endpoint)
+            await self._socket.send_text(json_of(response).decode())
 
 
-async def _first(socket: WebSocket) -> tuple[str, str | None]:
-    """Returns the credentials in the first text, or that text if it has none."""
+async def _credentials(socket: WebSocket) -> tuple[str, str | None]:
+    """Returns the caller's token, and the first request if it had to be read to find the token."""
+    authorization = socket.headers.get("authorization", "")
+    # Browsers add a site's Basic credentials to the handshake; those are meant for a proxy.
+    if authorization and not authorization.lower().startswith("basic "):
+        return token_of(dict(socket.scope["headers"])), None
     try:
         async with asyncio.timeout(FIRST_S):
-            text = await _heard(socket)
+            token, first = _split(await _heard(socket))
     except TimeoutError:
-        raise Problem(408, "DEADLINE_EXCEEDED", f"nothing was said for {FIRST_S:.0f} s") from None
-    try:
-        said = json.loads(text)
-    except (ValueError, RecursionError):
-        return "", text  # what is wrong with it is told where requests are read
-    if isinstance(said, dict) and isinstance(found := said.get("authorization"), str):
-        return found, None
-    return "", text
+        raise Problem(408, "DEADLINE_EXCEEDED", f"no message arrived within {FIRST_S:.0f} s") from None
+    return token or "", first
+
+
+def _split(text: str) -> tuple[str | None, str | None]:
+    """Returns the token and the request in a message; either may be absent."""
+    if len(text) <= _AUTHORIZATION_CHARACTERS_MAX and '"authorization"' in text:
+        with suppress(ValueError, RecursionError):  # reported when the request is parsed
+            members = json.loads(text)
+            if isinstance(members, dict) and isinstance(found := members.pop("authorization", None), str):
+                return token_in(found), json.dumps(members) if members else None
+    return None, text
 
 
 async def _heard(socket: WebSocket) -> str:
@@ -129,18 +232,3 @@ async def _heard(socket: WebSocket) -> str:
     if text is None:
         raise invalid("a request is a text, and no binary message")
     return text
-
-
-async def _ask(socket: WebSocket, call: Call, text: str | None) -> None:
-    """Passes on what the caller says, at the pace of the node. Raises WebSocketDisconnect when they go."""
-    while True:
-        if text is None:
-            text = await _heard(socket)
-        await call.write(read(text, message_pb2.ReceiveMessagesRequest()).SerializeToString())
-        text = None
-
-
-async def _answer(socket: WebSocket, call: Call) -> None:
-    """Passes on what the node says."""
-    while isinstance(answer := await call.read(), bytes):
-        await socket.send_text(json_of(message_pb2.ReceiveMessagesResponse.FromString(answer)).decode())

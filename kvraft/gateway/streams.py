@@ -29,8 +29,8 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway.backend import Caller, method_of
 from kvraft.gateway.changes import Changes
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.parsing import invalid
 from kvraft.gateway.problems import problem_of
-from kvraft.gateway.reading import invalid
 from kvraft.gateway.routing import Way
 from kvraft.gateway.transcoding import json_of
 from kvraft.reasons import Reason

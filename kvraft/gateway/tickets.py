@@ -22,13 +22,14 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from kvraft.authorization import header_of, token_in
-from kvraft.client.errors import KvraftError, Unauthenticated
+from kvraft.authorization import header_of
+from kvraft.client.errors import Unauthenticated
 from kvraft.gateway.backend import Backend
+from kvraft.gateway.calls import token_of
 from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
 from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.parsing import invalid
 from kvraft.gateway.problems import TYPE, Problem, problem_of
-from kvraft.gateway.reading import invalid
 from kvraft.gateway.streams import EVENTS
 from kvraft.reasons import Reason
 from kvraft.v1 import auth_pb2
@@ -60,8 +61,8 @@ class Tickets:
                 app = await self._respond(Request(scope))
             elif b"&ticket=" in b"&" + scope["query_string"]:
                 self._redeem(Request(scope))
-        except (KvraftError, Problem) as error:
-            app = _refusal(error if isinstance(error, Problem) else problem_of(error))
+        except Exception as error:  # noqa: BLE001 - `problem_of` hides and logs unexpected errors
+            app = _refusal(problem_of(error))
         await app(scope, receive, send)
 
     async def _respond(self, request: Request) -> Response:
@@ -80,7 +81,7 @@ class Tickets:
 
     async def _issue(self, request: Request, path: str) -> Response:
         request.scope[METHOD] = WHO_AM_I.name
-        token = token_in(request.headers.get("authorization", "")).strip()
+        token = token_of(dict(request.scope["headers"]))
         if not token:
             raise _missing("a ticket requires the header `Authorization: Bearer TOKEN`")
         # A policy that allows any event stream also allows tickets, at the same request rate.
