@@ -1,6 +1,6 @@
 """A node as a process: opens the data directory, joins the peers, serves clients, stops in order.
 
-Order of starting: data directory (lock), log, state, replica, peer port, client port. Order of
+Order of starting: data directory (lock, migration), log, state, replica, peer port, client port. Order of
 stopping: health says NOT_SERVING, new requests are refused, leadership is handed over, what was
 accepted is answered, ports close, the state is flushed, files close, the lock is released.
 """
@@ -90,12 +90,21 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
                 ops = stack.enter_context(contextlib.closing(OpsEndpoint(config.ops_address)))
             if _is_new(config):
                 _check_addresses(config)
+            supervisor = Supervisor()
+            if (old := DataDirectory.open_to_migrate(config.data_dir)) is not None:
+                from kvraft.migrations.startup import migrate  # imports the state machines of old releases
+
+                with contextlib.closing(old):
+                    _check_addresses(config)
+                    await _unless(stop_requested, migrate(config, old, supervisor))
+                if stop_requested.is_set():
+                    return exit_codes.OK
             directory = stack.enter_context(contextlib.closing(DataDirectory.open(config.data_dir)))
             if directory.is_removed:
                 logger.error(REMOVED, node=config.node_id)
                 return exit_codes.REMOVED
             _check_addresses(config)
-            return await _serve(config, load, directory, stop_requested, ops)
+            return await _serve(config, load, directory, stop_requested, ops, supervisor=supervisor)
     except DataDirectoryError as error:
         logger.error("data directory refused", error=str(error))
         return exit_codes.DATA_DIRECTORY_REFUSED
@@ -122,6 +131,8 @@ async def _serve(
     directory: DataDirectory,
     stop_requested: asyncio.Event,
     ops: OpsEndpoint | None,
+    *,
+    supervisor: Supervisor,
 ) -> int:
     tls = NodeTls(config)
     peer_port = PeerPort(config.peer_address, tls.peer_port)
@@ -138,6 +149,7 @@ async def _serve(
             directory=directory,
             stop_requested=stop_requested,
             ops=ops,
+            supervisor=supervisor,
         )
         loop = asyncio.get_running_loop()
         signals.on_reload(lambda: loop.call_soon_threadsafe(server.reload, load))
@@ -202,6 +214,7 @@ class _Server:
         directory: DataDirectory,
         stop_requested: asyncio.Event,
         ops: OpsEndpoint | None,
+        supervisor: Supervisor,
     ) -> None:
         """Opens what lies in the directory; serves nobody yet."""
         self._ops = ops
@@ -238,7 +251,7 @@ class _Server:
         )
         self._tracing = _tracing(config)
         self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.expiring)
-        self._supervisor = Supervisor()
+        self._supervisor = supervisor
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
         self._disk.start(self._node)
@@ -248,6 +261,10 @@ class _Server:
         )
         self._client_port = self._make_client_port()
         self._apply(config)
+        if directory.agreement_file.exists():
+            from kvraft.migrations.peers import serve_late_members
+
+            serve_late_members(peer_port, directory.agreement_file, self._node, self._network)
 
     def _make_replica(self, state: StateStore, now_ms: int) -> Replica:
         config = self._config

@@ -7,6 +7,8 @@ from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from kvraft import text_files
+
 _DAY, _WEEK = timedelta(days=1), timedelta(weeks=1)
 
 
@@ -23,7 +25,7 @@ class Retention:
     def parse(cls, text: str) -> Retention:
         """Reads "last=7,daily=7,weekly=5"; what is not named is 0. Raises ValueError."""
         counts = {"last": 0, "daily": 0, "weekly": 0}
-        for word in text.split(","):
+        for word in text_files.split_list(text.lower()):
             match = re.fullmatch(r"\s*(last|daily|weekly)=([0-9]{1,4})\s*", word)
             if match is None:
                 raise ValueError(text)

@@ -33,7 +33,7 @@ from kvraft.members import first_members, new_incarnation
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, SnapshotMetadata, Term
 from kvraft.rescue.new_cluster import begin_cluster
-from kvraft.storage.data_directory import FORMAT_VERSION, DataDirectory
+from kvraft.storage.data_directory import FORMAT_VERSION, MIGRATED_FORMATS, DataDirectory
 from kvraft.storage.errors import DataDirectoryError, StorageError
 from kvraft.storage.interfaces import Identity, StateReader
 from kvraft.storage.state import open_received, receive_state
@@ -111,10 +111,11 @@ def rehearse(file: Path, key: bytes | None, scratch: Path) -> None:
 
 
 def _check(backup: Backup) -> None:
-    if backup.data_format != FORMAT_VERSION:
+    if backup.data_format not in (*MIGRATED_FORMATS, FORMAT_VERSION):
+        kind = "a newer" if backup.data_format > FORMAT_VERSION else "an unreleased"
         raise BackupError(
             f"the backup is of data format {backup.data_format}, and this program knows format "
-            f"{FORMAT_VERSION}: restore it with kvraft {backup.version}, and upgrade then"
+            f"{FORMAT_VERSION}: it was written by {kind} build of kvraft ({backup.version})"
         )
     try:
         levels.check(Configuration(level=backup.feature_level), levels.OWN)
@@ -123,7 +124,7 @@ def _check(backup: Backup) -> None:
 
 
 def _receive(file: Path, key: bytes | None, backup: Backup, directory: Path) -> int:
-    """Writes the rows into new files. Returns the generation."""
+    """Writes the rows into new files, in the current format. Returns the generation."""
     directory.mkdir(mode=0o700)
     receiver = receive_state(directory)
     with file.open("rb") as opened:
@@ -134,7 +135,11 @@ def _receive(file: Path, key: bytes | None, backup: Backup, directory: Path) -> 
         index=Index(backup.index), term=Term(backup.term), configuration=Configuration()
     )
     receiver.finish(metadata, backup.state_digest)
-    return receiver.generation
+    if backup.data_format == FORMAT_VERSION:
+        return receiver.generation
+    from kvraft.migrations.conversion import convert_backup  # imports the state machines of earlier releases
+
+    return convert_backup(backup, directory, receiver.generation, metadata)
 
 
 def _erasures(state: StateReader, erased: Collection[bytes]) -> Iterator[bytes]:

@@ -2,6 +2,7 @@
 
     LOCK      flock'ed for as long as a process uses the directory; holds its pid
     FORMAT    the version of everything in here, so that an older program refuses a newer directory
+    MIGRATION the log position that the nodes agreed to migrate from (`kvraft.migrations`), if they did
     REMOVED   there if the node was removed from its cluster, and is never to start again
     log/      the Raft log (`kvraft.storage.log`); the node is initialised when it has a segment
     state/    the states, one directory per generation (`kvraft.storage.state`)
@@ -29,15 +30,9 @@ from kvraft.storage.errors import DataDirectoryError
 from kvraft.storage.interfaces import DiskSpace
 
 FORMAT_VERSION = 9
-"""Those before were never released: 1 kept the history in LMDB, 2 kept answers without the command they are
-of, in 3 what several users share lay among the rows of one, 4 kept only the ids of members, in 5 the
-memory for duplicates lay in slots of its own, and 6 did not know which versions the members run."""
-_MOVE = (
-    "have it tell what it holds: `kvctl ls -o json > keys.jsonl`, `kvctl msg export -f messages.jsonl.gz`. "
-    "Give this version an empty directory, and it takes that: `kvctl import keys.jsonl`, `kvctl msg import "
-    "messages.jsonl.gz`"
-)
-"""How data comes from one format to the next."""
+MIGRATED_FORMATS = (2,)
+"""The earlier formats that were released. `kvraft.migrations` converts them."""
+
 _LOCK = "LOCK"
 _FORMAT = "FORMAT"
 _FORMAT_TEMPORARY = "FORMAT.tmp"
@@ -95,6 +90,19 @@ class DataDirectory:
         return directory
 
     @classmethod
+    def open_to_migrate(cls, path: Path) -> DataDirectory | None:
+        """Locks the directory if it needs a migration, or has an unfinished one. Raises
+        DataDirectoryError."""
+        try:
+            if not (path / _FORMAT).exists() or not _needs_migration(*read_format(path)):
+                return None
+            if all((path / part).exists() for part in _PARTS):
+                _check_access(path, os.R_OK | os.W_OK)
+            return cls(path, _lock(path))
+        except OSError as error:
+            raise DataDirectoryError(f"the data directory {path} cannot be used: {error}") from error
+
+    @classmethod
     def examine(cls, path: Path) -> DataDirectory:
         """Takes the directory to look at it, together with others who do; changes nothing, also where it is a
         copy or cannot be written. Raises DataDirectoryError."""
@@ -126,6 +134,10 @@ class DataDirectory:
     @property
     def state_directory(self) -> Path:
         return self.path / "state"
+
+    @property
+    def agreement_file(self) -> Path:
+        return self.path / "MIGRATION"
 
     @property
     def is_initialised(self) -> bool:
@@ -285,34 +297,65 @@ def _check_format(path: Path) -> None:
     if (path / _FORMAT).exists():
         _check_known_format(path)
     else:
-        _write_format(path)
+        _claim_empty(path)
+
+
+def read_format(path: Path) -> tuple[int, str]:
+    """Returns a directory's format and the phase of its unfinished migration, if any. Raises
+    DataDirectoryError, OSError."""
+    text = (path / _FORMAT).read_text(errors="replace").strip()
+    match = re.fullmatch(r"([0-9]{1,9})(?: (migrating|deleting|moving))?", text)
+    if match is None:
+        raise DataDirectoryError(f"{path / _FORMAT} holds {text[:40]!r} and not the number of a format")
+    return int(match[1]), match[2] or ""
+
+
+def write_format(path: Path, data_format: int, phase: str = "") -> None:
+    """Sets the values that `read_format` returns. Raises OSError."""
+    write_atomically(path / _FORMAT, f"{data_format} {phase}".strip().encode() + b"\n")
+
+
+def write_atomically(file: Path, data: bytes) -> None:
+    """Replaces a private file durably. Raises OSError."""
+    temporary = file.with_name(f"{file.name}.tmp")
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    try:
+        while data:
+            data = data[os.write(descriptor, data) :]
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+    os.rename(temporary, file)
+    fsync_directory(file.parent)
+
+
+def _needs_migration(data_format: int, phase: str) -> bool:
+    return data_format in MIGRATED_FORMATS or (data_format == FORMAT_VERSION and bool(phase))
 
 
 def _check_known_format(path: Path) -> None:
-    text = (path / _FORMAT).read_text(errors="replace").strip()
-    if not (text.isascii() and text.isdigit()):
-        raise DataDirectoryError(f"{path / _FORMAT} holds {text[:40]!r} and not the number of a format")
-    if int(text) != FORMAT_VERSION:
-        move = f", and {_MOVE}" if int(text) < FORMAT_VERSION else ""
-        raise DataDirectoryError(
-            f"the data directory {path} is of format {text}, and this program knows format {FORMAT_VERSION}. "
-            f"Nothing was changed. Start the version of kvraft that made it{move}"
+    data_format, phase = read_format(path)
+    if _needs_migration(data_format, phase):
+        advice = f"Run `kvraft serve` on it to {'finish' if phase else 'start'} the migration"
+    elif data_format < FORMAT_VERSION:
+        advice = (
+            "That format was never released and has no migration: use the development build that wrote it"
         )
+    elif data_format > FORMAT_VERSION:
+        advice = "Start the version of kvraft that wrote it, or a newer one"
+    else:
+        return
+    raise DataDirectoryError(
+        f"the data directory {path} is of format {data_format}{phase and ' (partly migrated)'}, and this "
+        f"program uses format {FORMAT_VERSION}. Nothing was changed. {advice}"
+    )
 
 
-def _write_format(path: Path) -> None:
+def _claim_empty(path: Path) -> None:
     foreign = sorted({entry.name for entry in path.iterdir()} - _FOREIGN_ALLOWED)
     if foreign:
         raise DataDirectoryError(
             f"{path} holds {', '.join(foreign[:5])} but no {_FORMAT}, so it is not kvraft's: give the node "
             "an empty directory"
         )
-    temporary = path / _FORMAT_TEMPORARY
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    try:
-        os.write(descriptor, f"{FORMAT_VERSION}\n".encode())
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-    os.rename(temporary, path / _FORMAT)
-    fsync_directory(path)
+    write_format(path, FORMAT_VERSION)

@@ -4,20 +4,22 @@
     answers.jsonl   what it answers about everything in it
     frames.json     what nodes say to each other
 
-Once a version is released its files stay as they are. Until then they are made anew when a format changes.
+It also runs `record.py`. At a release, append the checksums of both folders to SHA256SUMS, which freezes
+them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import signal
+import sys
 import tarfile
 import tempfile
 from pathlib import Path
 
 from kvraft.version import __version__
 from tests.cluster.harness import Cluster
-from tests.golden import frames
+from tests.golden import frames, record
 from tests.golden.story import FLAGS, GOLDEN, answers, tell
 
 
@@ -34,6 +36,9 @@ async def _node(directory: Path, into: Path) -> None:
 
 if __name__ == "__main__":
     folder = GOLDEN / __version__
+    if f" {__version__}/" in (GOLDEN / "SHA256SUMS").read_text():
+        sys.exit(f"{__version__} is released: its golden data is frozen")
+    record.main(GOLDEN / "clusters" / __version__)
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "frames.json").write_text(frames.written())
     with tempfile.TemporaryDirectory() as temporary:

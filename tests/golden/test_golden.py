@@ -13,7 +13,7 @@ from tests.cluster.harness import Cluster, run
 from tests.golden import frames
 from tests.golden.story import FLAGS, GOLDEN, answers
 
-VERSIONS = sorted(GOLDEN.iterdir())
+VERSIONS = sorted(file.parent for file in GOLDEN.glob("*/node.tar.xz"))
 
 
 @pytest.mark.parametrize("kept", VERSIONS, ids=lambda path: path.name)

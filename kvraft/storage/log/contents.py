@@ -19,6 +19,7 @@ Integers are little-endian and unsigned.
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -174,6 +175,17 @@ def decode_write(contents: memoryview) -> tuple[LogWrite, Term]:
     cursor.finish()
     write = LogWrite(installed_snapshot=snapshot, hard_state=hard_state, entries=entries)
     return write, Term(previous_term)
+
+
+@dataclass(frozen=True, slots=True)
+class Decoders:
+    """Decodes the records of one data format. Migrations supply those of earlier formats."""
+
+    start: Callable[[memoryview], SegmentStart]
+    write: Callable[[memoryview], tuple[LogWrite, Term]]
+
+
+DECODERS = Decoders(decode_start, decode_write)
 
 
 def _encode_configuration(configuration: Configuration) -> bytes:

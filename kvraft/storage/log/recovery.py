@@ -32,7 +32,7 @@ from pathlib import Path
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import CorruptionError, StorageError
 from kvraft.storage.interfaces import Identity, LogWrite
-from kvraft.storage.log.contents import MalformedContentsError, decode_start, decode_write
+from kvraft.storage.log.contents import DECODERS, Decoders, MalformedContentsError, decode_start
 from kvraft.storage.log.held import HeldLog
 from kvraft.storage.log.record import (
     ALIGNMENT_BYTES,
@@ -70,12 +70,12 @@ class Recovery:
     """From `end_offset` up to the last byte that an unfinished write left behind."""
 
 
-def recover(directory: Path) -> Recovery:
+def recover(directory: Path, decoders: Decoders = DECODERS) -> Recovery:
     """Reads the log in `directory`, which has at least one segment. Raises CorruptionError where it is
     not what was written, StorageError where it is of a newer format, OSError."""
     paths = segment_paths(directory)
     assert paths, f"{directory} holds no log"
-    reader = _Reader(paths[0][0])
+    reader = _Reader(paths[0][0], decoders)
     for sequence, path in paths:
         reader.read_segment(sequence, path, is_last=path == paths[-1][1])
     return reader.result()
@@ -108,9 +108,18 @@ def corruption(path: Path, offset: int, what: str) -> CorruptionError:
 class _Reader:
     """Reads the segments in order."""
 
-    __slots__ = ("_chain", "_end_offset", "_held", "_last_offset", "_next_sequence", "_torn_bytes")
+    __slots__ = (
+        "_chain",
+        "_decoders",
+        "_end_offset",
+        "_held",
+        "_last_offset",
+        "_next_sequence",
+        "_torn_bytes",
+    )
 
-    def __init__(self, first_sequence: int) -> None:
+    def __init__(self, first_sequence: int, decoders: Decoders) -> None:
+        self._decoders = decoders
         self._next_sequence = first_sequence
         self._held: HeldLog | None = None
         self._chain = b""
@@ -157,7 +166,7 @@ class _Reader:
                 path, 0, f"record {header.sequence} of kind {header.kind} does not belong at its start"
             )
         try:
-            start = decode_start(body[: header.length_bytes])
+            start = self._decoders.start(body[: header.length_bytes])
         except MalformedContentsError as error:
             raise corruption(path, 0, f"its first record has unreadable contents: {error}") from error
         if start.segment_bytes != len(data):
@@ -195,7 +204,7 @@ class _Reader:
                     f"{self._next_sequence} of this log{self._held_text()}",
                 )
             try:
-                write, previous_term = decode_write(body[: header.length_bytes])
+                write, previous_term = self._decoders.write(body[: header.length_bytes])
                 self._apply(write, previous_term, offset)
             except MalformedContentsError as error:
                 raise corruption(

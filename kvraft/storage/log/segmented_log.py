@@ -35,9 +35,10 @@ from kvraft.storage.errors import (
 )
 from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite, RecoveredLog
 from kvraft.storage.log.contents import (
+    DECODERS,
+    Decoders,
     MalformedContentsError,
     SegmentStart,
-    decode_write,
     encode_start,
     encode_write,
 )
@@ -64,6 +65,7 @@ class SegmentedLog:
 
     __slots__ = (
         "_chain",
+        "_decoders",
         "_directory",
         "_end_offset",
         "_failure",
@@ -77,11 +79,14 @@ class SegmentedLog:
         "_spares",
     )
 
-    def __init__(self, directory: Path, recovery: Recovery, segment_bytes: int) -> None:
+    def __init__(
+        self, directory: Path, recovery: Recovery, segment_bytes: int, decoders: Decoders = DECODERS
+    ) -> None:
         """See `create` and `open`."""
         assert segment_bytes > 0, segment_bytes
         assert segment_bytes % PAGE_BYTES == 0, segment_bytes
         held = recovery.held
+        self._decoders = decoders
         self._directory = directory
         self._segment_bytes = segment_bytes
         self._held: HeldLog = held
@@ -158,13 +163,13 @@ class SegmentedLog:
         return log
 
     @classmethod
-    def examine(cls, directory: Path) -> SegmentedLog:
+    def examine(cls, directory: Path, decoders: Decoders = DECODERS) -> SegmentedLog:
         """Returns the log to be read only: no byte is changed, and no other process may have it. Raises
         CorruptionError, DataDirectoryError if there is no log, StorageError."""
         with _storage_errors("read the log", directory):
             if not segment_paths(directory):
                 raise DataDirectoryError(f"{directory} holds no log")
-            return cls(directory, recover(directory), SEGMENT_BYTES)
+            return cls(directory, recover(directory, decoders), SEGMENT_BYTES, decoders)
 
     @property
     def identity(self) -> Identity:
@@ -339,7 +344,7 @@ class SegmentedLog:
         if header is None or body is None or header.kind != Kind.WRITE:
             raise corruption(segment.path, offset, f"the record that holds entry {first} is broken")
         try:
-            write, _ = decode_write(body[: header.length_bytes])
+            write, _ = self._decoders.write(body[: header.length_bytes])
         except MalformedContentsError as error:
             raise corruption(
                 segment.path, offset, f"the record of entry {first} has unreadable contents: {error}"

@@ -47,6 +47,7 @@ from typing import Any, cast
 import lmdb
 
 from kvraft.digest import CHECKSUM_BYTES, row_checksum
+from kvraft.storage.direct_file import reserve
 from kvraft.storage.errors import (
     RESEED,
     CorruptionError,
@@ -400,7 +401,7 @@ def _reserve_readers(file: Path) -> None:
     never were, and there is no room."""
     descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        os.posix_fallocate(descriptor, 0, _READERS_HEADER_BYTES + READERS_MAX * _READER_BYTES)
+        reserve(descriptor, 0, _READERS_HEADER_BYTES + READERS_MAX * _READER_BYTES)
     finally:
         os.close(descriptor)
 

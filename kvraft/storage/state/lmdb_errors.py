@@ -13,6 +13,7 @@ from pathlib import Path
 
 import lmdb
 
+from kvraft.storage.direct_file import reserve
 from kvraft.storage.errors import (
     RESEED,
     CorruptionError,
@@ -70,7 +71,7 @@ def _can_grow(file: Path) -> bool:
         try:
             size_bytes = os.fstat(descriptor).st_size
             try:
-                os.posix_fallocate(descriptor, size_bytes, _PROBE_BYTES)
+                reserve(descriptor, size_bytes, _PROBE_BYTES)
             finally:
                 os.ftruncate(descriptor, size_bytes)
         finally:

@@ -182,6 +182,12 @@ class LayeredState:
             self._rewrite.go_on(self._floor.engine, tables.merge(flush.tables), flush.applied)
         flush.is_written = True
 
+    def flush_now(self) -> None:
+        """Flushes rows and history in the caller's thread, for offline use."""
+        self.freeze(trims_history=True)
+        self.flush()
+        self.flush_done()
+
     def flush_done(self) -> None:
         """Harmless where there is nothing to let go of: a node that stops may hear late of its last
         flush."""

@@ -93,17 +93,17 @@ def scan(
     if not layers:
         yield from engine_rows
         return
-    for key, value in _merged([*layers, engine_rows], reverse=reverse):
+    for key, value in merge_layers([*layers, engine_rows], reverse=reverse):
         if value is not None:
             yield key, value
 
 
 def merge(tables: Iterable[Table]) -> Iterator[Row]:
     """Returns the newest rows and tombstones of all tables in ascending key order; `tables` newest first."""
-    return _merged([table.scan(b"", None, reverse=False) for table in tables], reverse=False)
+    return merge_layers([table.scan(b"", None, reverse=False) for table in tables], reverse=False)
 
 
-def _merged(layers: Iterable[Iterator[Row]], *, reverse: bool) -> Iterator[Row]:
+def merge_layers(layers: Iterable[Iterator[Row]], *, reverse: bool) -> Iterator[Row]:
     """Returns all rows in key order; of equal keys the newest layer's. `layers` newest first."""
     # Innermost the newest: the rows of the lowest layer, which are the most, pass only one merge.
     remaining = iter(layers)

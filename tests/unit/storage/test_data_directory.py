@@ -89,9 +89,9 @@ def test_closing_lets_another_have_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("version", "advice"),
     [
-        (2, r"that made it, and have it tell what it holds: .* `kvctl import keys\.jsonl`"),
-        (FORMAT_VERSION - 1, "that made it, and have it tell"),
-        (FORMAT_VERSION + 1, "that made it$"),
+        (2, "to start the migration"),
+        *((unreleased, "never released") for unreleased in (1, 3, 4, 5, 6, 7, 8)),
+        (FORMAT_VERSION + 1, "or a newer one$"),
     ],
 )
 def test_another_format_is_refused_and_left_alone(tmp_path: Path, version: int, advice: str) -> None:
