@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import structlog
 
 from kvraft import exit_codes, limits, signals
-from kvraft.addresses import AddressError, check_address, check_socket
+from kvraft.addresses import AddressError, MemberAddresses, check_address, check_socket
 from kvraft.config import RELOADABLE, ServerConfig, reloaded
 from kvraft.config_values import ConfigError
 from kvraft.descriptors import client_connections, leave_no_core, raise_limit
@@ -34,6 +34,7 @@ from kvraft.node.disk import ThreadedDisk
 from kvraft.node.node import Node
 from kvraft.node.replica import Replica
 from kvraft.node.settings import NodeSettings
+from kvraft.ops.readiness import ServingStatus
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.port import PeerPort
 from kvraft.peers.service import RaftServicer
@@ -250,7 +251,7 @@ class _Server:
             on_failure=self._on_disk_failure,
         )
         self._tracing = _tracing(config)
-        self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.expiring)
+        self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.alarms)
         self._supervisor = supervisor
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
@@ -310,6 +311,7 @@ class _Server:
             headers,
             self._log,
             address_book=self._address_book,
+            serve_flags=self._config.transport_flags,
         )
         return ClientPort(
             self._client_server,
@@ -345,7 +347,7 @@ class _Server:
         node. Returns the exit code."""
         owner = asyncio.create_task(self._node.own())
         watcher = asyncio.create_task(self._watch())
-        renewer = asyncio.create_task(self._tls.watch(self._network.connect_anew))
+        renewer = asyncio.create_task(self._tls.watch(self._network.connect_anew, self._advertised))
         backups = asyncio.create_task(self._back_up())
         stop_requested = asyncio.create_task(self._stop_requested.wait())
         try:
@@ -400,6 +402,10 @@ class _Server:
             )
             self._ops.show(subject)
 
+    def _advertised(self) -> MemberAddresses | None:
+        member = self._node.members.member(self._node.node_id)
+        return None if member is None else self._address_book.addresses_of(member)
+
     def _on_disk_failure(self, error: BaseException) -> None:
         self._node.fail(error)
 
@@ -413,9 +419,11 @@ class _Server:
         to serve from, and room on the disk; and gives back the memory that a burst has left."""
         heap = Heap()
         serving: bool | None = None
+        health = ServingStatus(self._node, self._role_changed.set)
         while True:
+            self._role_changed.clear()
             replica = self._node.replica
-            can_serve = replica.raft.leader_id is not None and replica.fence.refusal is None
+            can_serve = health.poll()
             if can_serve is not serving:
                 serving = can_serve
                 await self._client_port.set_health(serving=serving)
@@ -433,7 +441,6 @@ class _Server:
                     self._directory.mark_removed()
                 self._stop_requested.set()
             await asyncio.to_thread(heap.give_back)
-            self._role_changed.clear()
             await until_set(self._role_changed, WATCH_INTERVAL_S)
 
     def _log_alarms(self) -> None:
