@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -44,7 +44,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -62,7 +62,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 stringData:
   pod-1.toml: |
@@ -74,7 +74,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
-    ops_address = "0.0.0.0:9601"
+    ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
@@ -98,7 +98,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
-    ops_address = "0.0.0.0:9601"
+    ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
@@ -122,7 +122,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
-    ops_address = "0.0.0.0:9601"
+    ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
@@ -146,7 +146,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
-    ops_address = "0.0.0.0:9601"
+    ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
@@ -166,14 +166,14 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector: {kvraft/gateway: chat}
   ports: [{name: http, port: 80, targetPort: http}]
 ---
 # Source: kvraft/templates/services.yaml
-# For clients: the nodes that serve.
+# The client endpoint: routes to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -181,7 +181,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -191,7 +191,7 @@ spec:
     - {name: grpc, port: 7001, targetPort: clients}
 ---
 # Source: kvraft/templates/services.yaml
-# A name for each node, also before it is ready: nodes must find each other first.
+# Per-pod DNS names, published before readiness so that nodes can find each other.
 apiVersion: v1
 kind: Service
 metadata:
@@ -199,7 +199,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
     kvraft/scraped: "true"
 spec:
@@ -221,7 +221,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   replicas: 2
@@ -238,12 +238,12 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: gateway
-          image: "registry.example.org/kvraft:0.2.0"
+          image: "registry.example.org/kvraft:0.3.0"
           args:
             - gateway
-            - --listen=0.0.0.0:8080
-            - --insecure # an ingress encrypts
-            - --metrics-address=0.0.0.0:9601
+            - --listen=[::]:8080
+            - --insecure # the ingress terminates TLS
+            - --metrics-address=[::]:9601
             - --log-format=json
             - --ca-file=/etc/kvraft/clients/ca.crt
             - --allow-origin=https://chat.example.org
@@ -255,10 +255,10 @@ spec:
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2}
           resources:
             limits:
-              memory: 512Mi
+              memory: 1Gi
             requests:
               cpu: 500m
-              memory: 128Mi
+              memory: 512Mi
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts: [{name: clients, mountPath: /etc/kvraft/clients, readOnly: true}]
       volumes:
@@ -273,14 +273,14 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   replicas: 4
   serviceName: chat-nodes
-  # A new cluster begins when all its nodes are up, so none may wait for the one before it.
+  # Bootstrap needs all initial members, so pods must not wait for each other.
   podManagementPolicy: Parallel
-  # The numbers of the first pods are the ids of their nodes.
+  # The ordinals of the initial pods are their node IDs.
   ordinals: {start: 1}
   minReadySeconds: 15
   selector:
@@ -292,11 +292,11 @@ spec:
       labels:
         app.kubernetes.io/name: kvraft
         app.kubernetes.io/instance: chat
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
       annotations:
-        # A change of these restarts the nodes, one after the other.
-        kvraft/config: e7f50469374a28af
+        # A configuration change triggers a rolling restart.
+        kvraft/config: "e7f50469374a28af"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -317,6 +317,16 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/instance: chat
+                    app.kubernetes.io/name: kvraft
+                topologyKey: kubernetes.io/hostname
+              weight: 100
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -334,13 +344,13 @@ spec:
               app.kubernetes.io/instance: chat
       containers:
         - name: kvraft
-          image: "registry.example.org/kvraft:0.2.0"
+          image: "registry.example.org/kvraft:0.3.0"
           args: [serve]
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
-            # So that `kubectl exec chat-1 -- kvctl status` works, also without certificate and token.
+            # Lets `kubectl exec chat-1 -- kvctl status` work without a certificate or token.
             - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
           ports:
             - {name: clients, containerPort: 7001}
@@ -348,7 +358,7 @@ spec:
             - {name: ops, containerPort: 9601}
           startupProbe: {httpGet: {path: /startupz, port: ops}, periodSeconds: 5, failureThreshold: 360}
           livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, failureThreshold: 3}
-          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5}
+          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
           resources:
             limits:
               memory: 2Gi
@@ -390,7 +400,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: chat-clients-tls
@@ -401,8 +411,12 @@ spec:
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   dnsNames:
     - chat
-    - chat.messages.svc
+    - "chat.messages"
+    - "chat.messages.svc"
+    - "chat.messages.svc.cluster.local"
+    - "*.chat-nodes.messages"
     - "*.chat-nodes.messages.svc"
+    - "*.chat-nodes.messages.svc.cluster.local"
 ---
 # Source: kvraft/templates/certificates.yaml
 apiVersion: cert-manager.io/v1
@@ -412,7 +426,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: chat-peers-tls
@@ -421,7 +435,7 @@ spec:
     name: nodes
   usages: [server auth, client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
-  dnsNames: ["*.chat-nodes.messages.svc"]
+  dnsNames: ["*.chat-nodes.messages.svc", "*.chat-nodes.messages.svc.cluster.local"]
 
 ---
 # Source: kvraft/templates/gateway.yaml
@@ -432,7 +446,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:
@@ -449,7 +463,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:
@@ -459,7 +473,7 @@ spec:
     - alert: KvraftNotScraped
       annotations:
         runbook: docs/monitoring.md#kvraftnotscraped
-        summary: '{{ with $labels.job }}{{ . }}: {{ end }}no node of kvraft tells anything.'
+        summary: '{{ with $labels.job }}{{ . }}: {{ end }}no kvraft node is being scraped.'
       expr: |
         count by (job) (last_over_time(kvraft_build_info[7d])) unless count by (job) (kvraft_build_info)
         or absent(last_over_time(kvraft_build_info[7d]))
@@ -469,7 +483,7 @@ spec:
     - alert: KvraftNoLeader
       annotations:
         runbook: docs/monitoring.md#kvraftnoleader
-        summary: '{{ $labels.job }}: no node knows a leader, nothing can be written.'
+        summary: '{{ $labels.job }}: the cluster has no leader and rejects writes.'
       expr: max by (job) (kvraft_raft_has_leader) == 0
       for: 1m
       labels:
@@ -477,7 +491,7 @@ spec:
     - alert: KvraftMajorityAtRisk
       annotations:
         runbook: docs/monitoring.md#kvraftmajorityatrisk
-        summary: '{{ $labels.job }}: if one more node fails, the cluster stops.'
+        summary: '{{ $labels.job }}: one more node failure will cause quorum loss.'
       expr: |
         kvraft_raft_active_voters < kvraft_raft_voters
         and kvraft_raft_active_voters <= floor(kvraft_raft_voters / 2) + 1
@@ -487,7 +501,7 @@ spec:
     - alert: KvraftMemberDown
       annotations:
         runbook: docs/monitoring.md#kvraftmemberdown
-        summary: '{{ $labels.job }}: the leader does not hear node {{ $labels.member
+        summary: '{{ $labels.job }}: the leader cannot reach node {{ $labels.member
           }}.'
       expr: kvraft_raft_member_active == 0
       for: 5m
@@ -503,7 +517,7 @@ spec:
     - alert: KvraftNodeBehind
       annotations:
         runbook: docs/monitoring.md#kvraftnodebehind
-        summary: '{{ $labels.instance }} lacks {{ $value }} entries.'
+        summary: '{{ $labels.instance }} lags by {{ $value }} entries.'
       expr: max by (job) (kvraft_raft_commit_index) - on (job) group_right () kvraft_raft_applied_index
         > 10000
       for: 10m
@@ -512,7 +526,7 @@ spec:
     - alert: KvraftAlarm
       annotations:
         runbook: docs/monitoring.md#kvraftalarm
-        summary: '{{ $labels.job }}: alarm {{ $labels.kind }} of node {{ $labels.member
+        summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
       expr: max by (job, kind, member) (kvraft_alarm{kind=~"diverged|no-space"}) ==
         1
@@ -521,9 +535,9 @@ spec:
     - alert: KvraftWarning
       annotations:
         runbook: docs/monitoring.md#kvraftalarm
-        summary: '{{ $labels.job }}: alarm {{ $labels.kind }} of node {{ $labels.member
+        summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
-      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused"})
+      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured"})
         == 1
       for: 5m
       labels:
@@ -531,8 +545,8 @@ spec:
     - alert: KvraftDiskFullSoon
       annotations:
         runbook: docs/monitoring.md#kvraftdiskfullsoon
-        summary: '{{ $labels.instance }} has no room for growth in four hours, if it
-          goes on like this.'
+        summary: '{{ $labels.instance }} is predicted to run out of disk space within
+          4 hours.'
       expr: predict_linear(kvraft_disk_free_bytes[1h], 4 * 3600) < kvraft_disk_reserve_bytes
       for: 15m
       labels:
@@ -540,8 +554,8 @@ spec:
     - alert: KvraftDiskSlow
       annotations:
         runbook: docs/monitoring.md#kvraftdiskslow
-        summary: '{{ $labels.instance }}: one of a hundred writes of the log takes {{
-          $value | humanizeDuration }}.'
+        summary: '{{ $labels.instance }}: p99 log write latency is {{ $value | humanizeDuration
+          }}.'
       expr: histogram_quantile(0.99, rate(kvraft_log_write_seconds_bucket[5m])) > 0.1
       for: 10m
       labels:
@@ -549,8 +563,8 @@ spec:
     - alert: KvraftLoopLate
       annotations:
         runbook: docs/monitoring.md#kvraftlooplate
-        summary: '{{ $labels.instance }}: the event loop is {{ $value | humanizeDuration
-          }} late.'
+        summary: '{{ $labels.instance }}: p99 event loop lag is {{ $value | humanizeDuration
+          }}.'
       expr: histogram_quantile(0.99, rate(kvraft_loop_lag_seconds_bucket[5m])) > 0.25
       for: 5m
       labels:
@@ -558,8 +572,8 @@ spec:
     - alert: KvraftCallsFail
       annotations:
         runbook: docs/monitoring.md#kvraftcallsfail
-        summary: '{{ $labels.job }}: {{ $value | humanizePercentage }} of all calls
-          fail for want of a working cluster.'
+        summary: '{{ $labels.job }}: {{ $value | humanizePercentage }} of requests fail
+          with server-side errors.'
       expr: |
         sum by (job) (rate(kvraft_calls_total{reason=~"INTERNAL|NO_LEADER|NOT_APPLIED|OUTCOME_UNKNOWN|OVERLOADED"}[5m]))
         / sum by (job) (rate(kvraft_calls_total[5m])) > 0.05
@@ -569,7 +583,7 @@ spec:
     - alert: KvraftBackupOld
       annotations:
         runbook: docs/monitoring.md#kvraftbackupold
-        summary: '{{ $labels.job }}: {{ if gt $value 1e9 }}no backup was ever made.{{
+        summary: '{{ $labels.job }}: {{ if gt $value 1e9 }}no backup has succeeded yet.{{
           else }}the last backup was made {{ $value | humanizeDuration }} ago.{{ end
           }}'
       expr: time() - max by (job) (kvraft_backup_timestamp_seconds) > 2 * max by (job)
@@ -580,15 +594,18 @@ spec:
     - alert: KvraftCertificateEnds
       annotations:
         runbook: docs/monitoring.md#kvraftcertificateends
-        summary: '{{ $labels.instance }}: the certificate for {{ $labels.link }} ends
+        summary: '{{ $labels.instance }}: the certificate for {{ $labels.link }} expires
           in {{ $value | humanizeDuration }}.'
-      expr: kvraft_certificate_end_timestamp_seconds - time() < 14 * 86400
+      expr: |
+        kvraft_certificate_end_timestamp_seconds - time() < 14 * 86400
+        unless kvraft_certificate_end_timestamp_seconds - time()
+        >= 0.2 * (kvraft_certificate_end_timestamp_seconds - kvraft_certificate_start_timestamp_seconds)
       labels:
         severity: warning
     - alert: KvraftVersionsMixed
       annotations:
         runbook: docs/monitoring.md#kvraftversionsmixed
-        summary: '{{ $labels.job }}: an upgrade was begun a day ago and is not finished.'
+        summary: '{{ $labels.job }}: nodes have run different versions for over a day.'
       expr: count by (job) (count by (job, version) (kvraft_build_info)) > 1
       for: 1d
       labels:
@@ -603,11 +620,11 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:
-  # Alerts go by job: each cluster is one.
+  # Alerts group by job, so each cluster gets its own.
   jobLabel: app.kubernetes.io/instance
   selector:
     matchLabels:

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -36,7 +36,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -54,7 +54,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 stringData:
   pod-1.toml: |
@@ -64,7 +64,7 @@ stringData:
     insecure = true
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
-    ops_address = "0.0.0.0:9601"
+    ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     node_id = 1
     initial_members = [
@@ -79,7 +79,7 @@ stringData:
     insecure = true
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
-    ops_address = "0.0.0.0:9601"
+    ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     node_id = 2
     initial_members = [
@@ -94,7 +94,7 @@ stringData:
     insecure = true
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
-    ops_address = "0.0.0.0:9601"
+    ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     node_id = 3
     initial_members = [
@@ -105,7 +105,7 @@ stringData:
 
 ---
 # Source: kvraft/templates/services.yaml
-# For clients: the nodes that serve.
+# The client endpoint: routes to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -113,7 +113,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -123,7 +123,7 @@ spec:
     - {name: grpc, port: 7001, targetPort: clients}
 ---
 # Source: kvraft/templates/services.yaml
-# A name for each node, also before it is ready: nodes must find each other first.
+# Per-pod DNS names, published before readiness so that nodes can find each other.
 apiVersion: v1
 kind: Service
 metadata:
@@ -131,7 +131,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
     kvraft/scraped: "true"
 spec:
@@ -153,14 +153,14 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   replicas: 3
   serviceName: chat-nodes
-  # A new cluster begins when all its nodes are up, so none may wait for the one before it.
+  # Bootstrap needs all initial members, so pods must not wait for each other.
   podManagementPolicy: Parallel
-  # The numbers of the first pods are the ids of their nodes.
+  # The ordinals of the initial pods are their node IDs.
   ordinals: {start: 1}
   minReadySeconds: 15
   selector:
@@ -172,11 +172,11 @@ spec:
       labels:
         app.kubernetes.io/name: kvraft
         app.kubernetes.io/instance: chat
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
       annotations:
-        # A change of these restarts the nodes, one after the other.
-        kvraft/config: 85bc969609aea07b
+        # A configuration change triggers a rolling restart.
+        kvraft/config: "85bc969609aea07b"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -188,6 +188,16 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/instance: chat
+                    app.kubernetes.io/name: kvraft
+                topologyKey: kubernetes.io/hostname
+              weight: 100
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -205,13 +215,13 @@ spec:
               app.kubernetes.io/instance: chat
       containers:
         - name: kvraft
-          image: "kvraft:0.2.0"
+          image: "kvraft:0.3.0"
           args: [serve]
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
-            # So that `kubectl exec chat-1 -- kvctl status` works, also without certificate and token.
+            # Lets `kubectl exec chat-1 -- kvctl status` work without a certificate or token.
             - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
           ports:
             - {name: clients, containerPort: 7001}
@@ -219,7 +229,7 @@ spec:
             - {name: ops, containerPort: 9601}
           startupProbe: {httpGet: {path: /startupz, port: ops}, periodSeconds: 5, failureThreshold: 360}
           livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, failureThreshold: 3}
-          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5}
+          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
           resources:
             limits:
               memory: 2Gi

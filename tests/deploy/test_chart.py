@@ -54,10 +54,12 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
     [
         (
             "replicas=4",
-            "pod 4 joins a cluster that is there: set invitations.4 to what `kvctl member add chat-4.chat",
+            "pod 4 joins an existing cluster: set invitations.4 to what `kvctl member add chat-4.chat",
         ),
         ("tls.enabled=true", "tls needs two issuers"),
-        ("tls.enabled=true,gateway.replicas=1", "the gateway has no certificate to show"),
+        ("config.state_quota_bytes=10Gi", "config.state_quota_bytes must be a number"),
+        ("config.node_id=1", "config.node_id is set per pod"),
+        ("restore.file=monday.kvraft", "set backups.claimName"),
         ("replica=5", "additional properties 'replica' not allowed"),
     ],
 )
@@ -93,7 +95,7 @@ def test_every_node_takes_its_configuration(values: Path, tmp_path: Path) -> Non
             ("peers", config.peer_address),
             ("ops", config.ops_address),
         ):
-            assert address == f"0.0.0.0:{ports[name]}"
+            assert address == f"{'[::]' if name == 'ops' else '0.0.0.0'}:{ports[name]}"
         written = {
             config.data_dir,
             config.local_socket and config.local_socket.parent,
@@ -140,3 +142,69 @@ def test_nodes_can_meet_and_one_stops_at_a_time(values: Path) -> None:
     labels = nodes["template"]["metadata"]["labels"]
     for each in (names, found["Service", "chat"]["spec"]):
         assert each["selector"].items() <= labels.items()
+
+
+def rendered_with(*settings: str) -> dict[str, Any]:
+    """Renders and validates the chart. Keys are KIND/NAME."""
+    rendered = template("--set", ",".join(settings))
+    assert rendered.returncode == 0, rendered.stderr
+    found = [each for each in yaml.safe_load_all(rendered.stdout) if each]
+    for each in found:
+        if each["kind"] in {"StatefulSet", "Deployment", "Job", "PersistentVolumeClaim"}:
+            kubernetes_validate.validate(each, KUBERNETES, strict=True)
+    return {f"{each['kind']}/{each['metadata']['name']}": each for each in found}
+
+
+@needs_helm
+def test_command_line_values_reach_the_node(tmp_path: Path) -> None:
+    found = rendered_with(
+        "replicas=1,podAntiAffinity=required,podAnnotations.scrape=true,config.data_dir=/elsewhere",
+        "config.ops_address=0.0.0.0:9700,config.log_format=text,config.thrift_ms=0",
+        "config.tracing_ratio=0.1,config.state_quota_bytes=1e10",
+    )
+    text = found["Secret/chat-config"]["stringData"]["pod-1.toml"]
+    config = _loaded(text, 1, tmp_path)
+    assert list(config.initial_members) == [1]
+    assert (config.ops_address, config.log_format) == ("0.0.0.0:9700", "text")
+    assert (config.tracing_ratio, config.state_quota_bytes, config.thrift_ms) == (0.1, 10**10, 0)
+    assert "ignored: config.data_dir\n" in text
+    pod = found["StatefulSet/chat"]["spec"]["template"]
+    assert pod["metadata"]["annotations"]["scrape"] == "true"
+    assert pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert {"name": "ops", "containerPort": 9700} in pod["spec"]["containers"][0]["ports"]
+    assert {"name": "ops", "port": 9700} in found["Service/chat-nodes"]["spec"]["ports"]
+
+
+@needs_helm
+def test_the_gateway_gets_a_client_certificate() -> None:
+    found = rendered_with(
+        "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1",
+        # `helm upgrade --reuse-values` does not supply values that the installed chart lacked.
+        "restore=null,clusterDomain=null,affinity=null,podAntiAffinity=null,podAnnotations=null",
+    )
+    pod = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]
+    assert (
+        pod["volumes"][0]["secret"]["secretName"] == found["Certificate/chat-gateway"]["spec"]["secretName"]
+    )
+    assert "--key-file=/etc/kvraft/clients/tls.key" in pod["containers"][0]["args"]
+    names = set(found["Certificate/chat-clients"]["spec"]["dnsNames"])
+    assert {"chat.messages.svc.cluster.local", "*.chat-nodes.messages.svc.cluster.local"} <= names
+
+
+@needs_helm
+def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
+    found = rendered_with("restore.file=monday.kvraft,backups.claimName=saved,backups.keySecret=key")
+    nodes, pod = found["StatefulSet/chat"]["spec"], found["Job/chat-restore"]["spec"]["template"]["spec"]
+    claim = found["PersistentVolumeClaim/data-chat-1"]
+    assert nodes["replicas"] == 0
+    assert claim["spec"] == nodes["volumeClaimTemplates"][0]["spec"]
+    assert claim["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+    (container,) = pod["containers"]
+    assert {each["name"] for each in container["volumeMounts"]} == {each["name"] for each in pod["volumes"]}
+    assert container["args"] == [
+        "restore",
+        "/backups/monday.kvraft",
+        "--config=/etc/kvraft/config/pod-1.toml",
+        "--erasures=/backups/chat-erasures.jsonl",
+        "--encryption-key=/etc/kvraft/backups/key",
+    ]

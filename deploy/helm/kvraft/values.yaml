@@ -1,41 +1,43 @@
-# docs/kubernetes.md tells when to change what.
+# See docs/kubernetes.md.
 
 image:
-  # There is no public image yet: build deploy/container/Dockerfile, and push it where your cluster can pull it.
+  # There is no public image yet: build deploy/container/Dockerfile and push it to your registry.
   repository: kvraft
-  tag: "" # the version of the chart
+  tag: "" # defaults to the chart's appVersion
   pullSecrets: []
 
-# How many nodes a new cluster begins with; never changed afterwards.
+# Number of initial members, capped at `replicas`. When scaling, keep it at the size the cluster was created with.
 founders: 3
-# How many there are now. Those that come later need an invitation, which `kvctl member add` prints, by pod.
+# Number of pods. Each pod beyond the founders needs an invitation from `kvctl member add`, keyed by pod ordinal.
 replicas: 3
 invitations: {}
 #  4: kvraft1-...
 
-# Keys of the configuration of a node (docs/operations.md), other than those that the chart sets itself.
+# Node settings (docs/operations.md). The chart manages the cluster name, paths, TLS and the client and peer addresses.
 config: {}
 #  state_quota_bytes: 10000000000
 
 storage:
+  # Enough for about 6 GiB of state. Deduplication alone takes 2.1 GiB per 100 messages/s (docs/disk-space.md).
   size: 20Gi
-  className: "" # the default one
+  className: "" # the default storage class
 resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 2Gi}
 
 tls:
-  # Encrypts all links, with certificates of cert-manager. The two issuers must not share an authority: any caller
-  # could speak as a node.
+  # TLS on both ports, with cert-manager. The issuers must use separate CAs, or a client could impersonate a member.
   enabled: false
   clients: {issuer: {name: "", kind: Issuer}, callersNeedCertificate: true}
   peers: {issuer: {name: "", kind: Issuer}}
+# DNS suffix of the fully qualified names in the certificates.
+clusterDomain: cluster.local
 
 networkPolicy:
   enabled: true
-  # Who may call. An empty list: pods of the same namespace.
+  # Sources allowed on the client port. Empty: all pods in the namespace.
   clients: []
-  # Who may scrape. An empty list: anybody in the cluster.
+  # Sources allowed on the metrics port. Empty: any source.
   monitoring: []
 
 monitoring:
@@ -45,17 +47,30 @@ monitoring:
   labels: {}
 
 backups:
-  # A volume that all nodes can mount (ReadWriteMany): the cluster puts a backup there every day.
+  # A ReadWriteMany claim for daily backups.
   claimName: ""
-  # A secret whose entry `key` encrypts them.
+  # A Secret whose `key` entry encrypts them.
   keySecret: ""
 
-# HTTP in front of the nodes, for an ingress to reach (docs/rest.md); 0: there is none. Where callers need a certificate
-# it cannot reach them.
+restore:
+  # A file on the backup volume. While set, no node runs and a Job restores it into a new volume for pod 1.
+  file: ""
+  # The erasure list on the backup volume. Defaults to RELEASE-erasures.jsonl.
+  erasures: ""
+  # Restore without an erasure list: users erased after the backup reappear.
+  acceptResurrection: false
+
+# The HTTP gateway (docs/rest.md). It serves plaintext; terminate TLS at an ingress.
 gateway:
   replicas: 0
-  origins: [] # pages that may call, such as https://chat.example.org
-  resources: {requests: {cpu: 500m, memory: 128Mi}, limits: {memory: 512Mi}}
+  origins: [] # allowed CORS origins, such as https://chat.example.org
+  resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 1Gi}}
+  podAnnotations: {}
 
+podAnnotations: {}
+# `required` never places two nodes on one machine; `preferred` does if there are too few machines.
+podAntiAffinity: preferred
+# Further affinity rules. A `podAntiAffinity` entry here replaces the generated one.
+affinity: {}
 nodeSelector: {}
 tolerations: []

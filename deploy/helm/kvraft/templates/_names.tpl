@@ -1,4 +1,4 @@
-{{/* The name of everything: that of the release. */}}
+{{/* Base name of all resources. */}}
 {{- define "kvraft.name" -}}
 {{ .Release.Name | trunc 50 | trimSuffix "-" }}
 {{- end }}
@@ -14,7 +14,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
-{{/* The domain of the nodes' own names. */}}
+{{/* DNS domain of the per-pod names. */}}
 {{- define "kvraft.domain" -}}
 {{ include "kvraft.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}

@@ -1,10 +1,11 @@
 {{- if .Values.tls.enabled }}
 {{- $name := include "kvraft.name" . }}
 {{- $domain := include "kvraft.domain" . }}
+{{- $suffix := .Values.clusterDomain | default "cluster.local" }}
 {{- $clients := .Values.tls.clients.issuer }}
 {{- $peers := .Values.tls.peers.issuer }}
 {{- if or (not $clients.name) (not $peers.name) (and (eq $clients.name $peers.name) (eq $clients.kind $peers.kind)) }}
-{{- fail "tls needs two issuers with authorities apart: tls.clients.issuer.name and tls.peers.issuer.name" }}
+{{- fail "tls needs two issuers with separate CAs: tls.clients.issuer.name and tls.peers.issuer.name" }}
 {{- end }}
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -18,8 +19,11 @@ spec:
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   dnsNames:
     - {{ $name }}
-    - {{ $name }}.{{ .Release.Namespace }}.svc
-    - "*.{{ $domain }}"
+    {{- range list $name (printf "*.%s-nodes" $name) }}
+    - "{{ . }}.{{ $.Release.Namespace }}"
+    - "{{ . }}.{{ $.Release.Namespace }}.svc"
+    - "{{ . }}.{{ $.Release.Namespace }}.svc.{{ $suffix }}"
+    {{- end }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -31,5 +35,19 @@ spec:
   issuerRef: {{- toYaml $peers | nindent 4 }}
   usages: [server auth, client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
-  dnsNames: ["*.{{ $domain }}"]
+  dnsNames: ["*.{{ $domain }}", "*.{{ $domain }}.{{ $suffix }}"]
+{{- if and .Values.gateway.replicas .Values.tls.clients.callersNeedCertificate }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $name }}-gateway
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+spec:
+  secretName: {{ $name }}-gateway-tls
+  issuerRef: {{- toYaml $clients | nindent 4 }}
+  usages: [client auth]
+  privateKey: {algorithm: ECDSA, rotationPolicy: Always}
+  commonName: {{ $name }}-gateway
+{{- end }}
 {{- end }}

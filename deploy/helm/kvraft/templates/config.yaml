@@ -1,33 +1,23 @@
-{{- /* A file for each pod. A secret: whoever has an invitation can use it. */ -}}
+{{- /* One file per pod, in a Secret because invitations are credentials. */ -}}
 {{- $name := include "kvraft.name" . }}
 {{- $domain := include "kvraft.domain" . }}
-{{- $own := dict
-  "cluster_name" .Release.Name
-  "data_dir" "/data"
-  "client_address" "0.0.0.0:7001"
-  "peer_address" "0.0.0.0:7002"
-  "ops_address" "0.0.0.0:9601"
-  "local_socket" "/run/kvraft/admin.sock"
-  "log_format" "json" }}
-{{- if .Values.tls.enabled }}
-{{- $_ := set $own "tls_cert_file" "/etc/kvraft/clients/tls.crt" }}
-{{- $_ := set $own "tls_key_file" "/etc/kvraft/clients/tls.key" }}
-{{- if .Values.tls.clients.callersNeedCertificate }}
-{{- $_ := set $own "tls_client_ca_file" "/etc/kvraft/clients/ca.crt" }}
+{{- $keys := include "kvraft.managedConfig" . | fromJson }}
+{{- range $key, $value := .Values.config }}
+{{- if has $key (list "node_id" "initial_members" "members" "join") }}
+{{- fail (printf "config.%s is set per pod: use founders, replicas and invitations" $key) }}
 {{- end }}
-{{- $_ := set $own "peer_tls_cert_file" "/etc/kvraft/peers/tls.crt" }}
-{{- $_ := set $own "peer_tls_key_file" "/etc/kvraft/peers/tls.key" }}
-{{- $_ := set $own "peer_tls_ca_file" "/etc/kvraft/peers/ca.crt" }}
-{{- else }}
-{{- $_ := set $own "insecure" true }}
+{{- /* --set passes decimals and exponents as strings. */}}
+{{- if and (kindIs "string" $value) (regexMatch "_(ratio|bytes|ms|max)$" $key) }}
+{{- if not (regexMatch `^[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?$` $value) }}
+{{- fail (printf "config.%s must be a number, not %q" $key $value) }}
 {{- end }}
-{{- if .Values.backups.claimName }}
-{{- $_ := set $own "backup_directory" "/backups" }}
+{{- $value = float64 $value }}
 {{- end }}
-{{- if .Values.backups.keySecret }}
-{{- $_ := set $own "backup_key_file" "/etc/kvraft/backups/key" }}
+{{- if not (or (hasKey $keys $key) (kindIs "invalid" $value)) }}
+{{- $_ := set $keys $key $value }}
 {{- end }}
-{{- $keys := merge $own .Values.config }}
+{{- end }}
+{{- $founders := min .Values.founders .Values.replicas }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -36,10 +26,13 @@ metadata:
 stringData:
   {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
   {{- $invitation := get $.Values.invitations (toString $pod) }}
-  {{- if and (gt $pod (int $.Values.founders)) (not $invitation) }}
-  {{- fail (printf "pod %d joins a cluster that is there: set invitations.%d to what `kvctl member add %s-%d.%s:7001 %s-%d.%s:7002` prints" $pod $pod $name $pod $domain $name $pod $domain) }}
+  {{- if and (gt $pod (int $founders)) (not $invitation) }}
+  {{- fail (printf "pod %d joins an existing cluster: set invitations.%d to what `kvctl member add %s-%d.%s:7001 %s-%d.%s:7002` prints" $pod $pod $name $pod $domain $name $pod $domain) }}
   {{- end }}
   pod-{{ $pod }}.toml: |
+    {{- with include "kvraft.configWarning" $ }}
+    # {{ . }}
+    {{- end }}
     {{- range $key, $value := $keys }}
     {{ $key }} = {{ toJson $value }}
     {{- end }}
@@ -48,7 +41,7 @@ stringData:
     {{- else }}
     node_id = {{ $pod }}
     initial_members = [
-      {{- range $founder := untilStep 1 (int (add1 $.Values.founders)) 1 }}
+      {{- range $founder := untilStep 1 (int (add1 $founders)) 1 }}
       { id = {{ $founder }}, client_address = "{{ $name }}-{{ $founder }}.{{ $domain }}:7001", peer_address = "{{ $name }}-{{ $founder }}.{{ $domain }}:7002" },
       {{- end }}
     ]

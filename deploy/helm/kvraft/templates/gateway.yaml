@@ -1,7 +1,5 @@
 {{- if .Values.gateway.replicas }}
-{{- if and .Values.tls.enabled .Values.tls.clients.callersNeedCertificate }}
-{{- fail "the gateway has no certificate to show to nodes: set tls.clients.callersNeedCertificate=false, and enable rights" }}
-{{- end }}
+{{- $mutual := and .Values.tls.enabled .Values.tls.clients.callersNeedCertificate }}
 {{- $name := include "kvraft.name" . }}
 {{- $domain := include "kvraft.domain" . }}
 apiVersion: apps/v1
@@ -16,6 +14,12 @@ spec:
   template:
     metadata:
       labels: {kvraft/gateway: {{ .Release.Name }}}
+      {{- with .Values.gateway.podAnnotations }}
+      annotations:
+        {{- range $key, $value := . }}
+        {{ $key | quote }}: {{ $value | quote }}
+        {{- end }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -28,12 +32,16 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           args:
             - gateway
-            - --listen=0.0.0.0:8080
-            - --insecure # an ingress encrypts
-            - --metrics-address=0.0.0.0:9601
+            - --listen=[::]:8080
+            - --insecure # the ingress terminates TLS
+            - --metrics-address=[::]:9601
             - --log-format=json
             {{- if .Values.tls.enabled }}
             - --ca-file=/etc/kvraft/clients/ca.crt
+            {{- end }}
+            {{- if $mutual }}
+            - --cert-file=/etc/kvraft/clients/tls.crt
+            - --key-file=/etc/kvraft/clients/tls.key
             {{- end }}
             {{- range .Values.gateway.origins }}
             - --allow-origin={{ . }}
@@ -50,7 +58,11 @@ spec:
           volumeMounts: [{name: clients, mountPath: /etc/kvraft/clients, readOnly: true}]
       volumes:
         - name: clients
+          {{- if $mutual }}
+          secret: {secretName: {{ $name }}-gateway-tls, defaultMode: 0440}
+          {{- else }}
           secret: {secretName: {{ $name }}-clients-tls, defaultMode: 0440, items: [{key: ca.crt, path: ca.crt}]}
+          {{- end }}
           {{- end }}
 ---
 apiVersion: v1

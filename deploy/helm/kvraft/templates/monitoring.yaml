@@ -8,7 +8,7 @@ metadata:
     {{- include "kvraft.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  # Alerts go by job: each cluster is one.
+  # Alerts group by job, so each cluster gets its own.
   jobLabel: app.kubernetes.io/instance
   selector:
     matchLabels:

@@ -5,11 +5,11 @@ metadata:
   name: {{ $name }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if (.Values.restore).file }}0{{ else }}{{ .Values.replicas }}{{ end }}
   serviceName: {{ $name }}-nodes
-  # A new cluster begins when all its nodes are up, so none may wait for the one before it.
+  # Bootstrap needs all initial members, so pods must not wait for each other.
   podManagementPolicy: Parallel
-  # The numbers of the first pods are the ids of their nodes.
+  # The ordinals of the initial pods are their node IDs.
   ordinals: {start: 1}
   minReadySeconds: 15
   selector:
@@ -18,28 +18,27 @@ spec:
     metadata:
       labels: {{- include "kvraft.labels" . | nindent 8 }}
       annotations:
-        # A change of these restarts the nodes, one after the other.
-        kvraft/config: {{ toJson (list .Values.config .Values.tls .Values.backups) | sha256sum | trunc 16 }}
+        # A configuration change triggers a rolling restart.
+        kvraft/config: {{ toJson (list .Values.config .Values.tls .Values.backups) | sha256sum | trunc 16 | quote }}
+        {{- range $key, $value := .Values.podAnnotations }}
+        {{ $key | quote }}: {{ $value | quote }}
+        {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "kvraft.podSettings" . | trim | nindent 6 }}
+      affinity:
+        {{- with .Values.affinity }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if not (hasKey (.Values.affinity | default dict) "podAntiAffinity") }}
+        {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "kvraft.selector" . | fromYaml)) }}
+        podAntiAffinity:
+          {{- if eq (toString .Values.podAntiAffinity) "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 12 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution: {{- list (dict "weight" 100 "podAffinityTerm" $term) | toYaml | nindent 12 }}
+          {{- end }}
+        {{- end }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -59,52 +58,19 @@ spec:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
-            # So that `kubectl exec {{ $name }}-1 -- kvctl status` works, also without certificate and token.
+            # Lets `kubectl exec {{ $name }}-1 -- kvctl status` work without a certificate or token.
             - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
           ports:
             - {name: clients, containerPort: 7001}
             - {name: peers, containerPort: 7002}
-            - {name: ops, containerPort: 9601}
+            - {name: ops, containerPort: {{ include "kvraft.opsPort" . }}}
           startupProbe: {httpGet: {path: /startupz, port: ops}, periodSeconds: 5, failureThreshold: 360}
           livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, failureThreshold: 3}
-          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /data}
-            - {name: run, mountPath: /run/kvraft}
-            - {name: config, mountPath: /etc/kvraft/config, readOnly: true}
-            {{- if .Values.tls.enabled }}
-            - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
-            - {name: peers, mountPath: /etc/kvraft/peers, readOnly: true}
-            {{- end }}
-            {{- if .Values.backups.claimName }}
-            - {name: backups, mountPath: /backups}
-            {{- end }}
-            {{- if .Values.backups.keySecret }}
-            - {name: backup-key, mountPath: /etc/kvraft/backups, readOnly: true}
-            {{- end }}
+          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
+          {{- include "kvraft.containerSettings" . | trim | nindent 10 }}
       volumes:
-        - {name: run, emptyDir: {medium: Memory}}
-        - {name: config, secret: {secretName: {{ $name }}-config, defaultMode: 0440}}
-        {{- if .Values.tls.enabled }}
-        - {name: clients, secret: {secretName: {{ $name }}-clients-tls, defaultMode: 0440}}
-        - {name: peers, secret: {secretName: {{ $name }}-peers-tls, defaultMode: 0440}}
-        {{- end }}
-        {{- with .Values.backups.claimName }}
-        - {name: backups, persistentVolumeClaim: {claimName: {{ . }}}}
-        {{- end }}
-        {{- with .Values.backups.keySecret }}
-        - {name: backup-key, secret: {secretName: {{ . }}, defaultMode: 0440}}
-        {{- end }}
+        {{- include "kvraft.volumes" . | trim | nindent 8 }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources: {requests: {storage: {{ .Values.storage.size }}}}
+        {{- include "kvraft.dataClaim" . | trim | nindent 8 }}

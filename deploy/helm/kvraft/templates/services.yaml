@@ -1,5 +1,5 @@
 {{- $name := include "kvraft.name" . -}}
-# For clients: the nodes that serve.
+# The client endpoint: routes to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -10,7 +10,7 @@ spec:
   ports:
     - {name: grpc, port: 7001, targetPort: clients}
 ---
-# A name for each node, also before it is ready: nodes must find each other first.
+# Per-pod DNS names, published before readiness so that nodes can find each other.
 apiVersion: v1
 kind: Service
 metadata:
@@ -25,7 +25,7 @@ spec:
   ports:
     - {name: clients, port: 7001}
     - {name: peers, port: 7002}
-    - {name: ops, port: 9601}
+    - {name: ops, port: {{ include "kvraft.opsPort" . }}}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,0 +1,51 @@
+{{/* Probes reach only a wildcard address. "[::]" accepts both IPv4 and IPv6. */}}
+{{- define "kvraft.opsAddress" -}}
+{{ regexFind `^(0\.0\.0\.0|\[::\]):[0-9]+$` (toString (.Values.config).ops_address) | default "[::]:9601" }}
+{{- end }}
+
+{{- define "kvraft.opsPort" -}}
+{{ include "kvraft.opsAddress" . | splitList ":" | last }}
+{{- end }}
+
+{{/* Settings that the chart manages, as JSON. gRPC treats 0.0.0.0 as the dual-stack wildcard. */}}
+{{- define "kvraft.managedConfig" -}}
+{{- $own := dict
+  "cluster_name" .Release.Name
+  "data_dir" "/data"
+  "client_address" "0.0.0.0:7001"
+  "peer_address" "0.0.0.0:7002"
+  "ops_address" (include "kvraft.opsAddress" .)
+  "local_socket" "/run/kvraft/admin.sock"
+  "log_format" ((.Values.config).log_format | default "json") }}
+{{- if .Values.tls.enabled }}
+{{- $_ := set $own "tls_cert_file" "/etc/kvraft/clients/tls.crt" }}
+{{- $_ := set $own "tls_key_file" "/etc/kvraft/clients/tls.key" }}
+{{- if .Values.tls.clients.callersNeedCertificate }}
+{{- $_ := set $own "tls_client_ca_file" "/etc/kvraft/clients/ca.crt" }}
+{{- end }}
+{{- $_ := set $own "peer_tls_cert_file" "/etc/kvraft/peers/tls.crt" }}
+{{- $_ := set $own "peer_tls_key_file" "/etc/kvraft/peers/tls.key" }}
+{{- $_ := set $own "peer_tls_ca_file" "/etc/kvraft/peers/ca.crt" }}
+{{- else }}
+{{- $_ := set $own "insecure" true }}
+{{- end }}
+{{- if .Values.backups.claimName }}
+{{- $_ := set $own "backup_directory" "/backups" }}
+{{- end }}
+{{- if .Values.backups.keySecret }}
+{{- $_ := set $own "backup_key_file" "/etc/kvraft/backups/key" }}
+{{- end }}
+{{- toJson $own }}
+{{- end }}
+
+{{/* A warning about entries of `config` that conflict with the managed settings; empty if there are none. */}}
+{{- define "kvraft.configWarning" -}}
+{{- $managed := include "kvraft.managedConfig" . | fromJson }}
+{{- $ignored := list }}
+{{- range $key, $value := .Values.config }}
+{{- if and (hasKey $managed $key) (ne (toString $value) (toString (get $managed $key))) }}
+{{- $ignored = append $ignored (printf "config.%s" $key) }}
+{{- end }}
+{{- end }}
+{{- with $ignored }}WARNING: managed by the chart and ignored: {{ join ", " . }}{{ end }}
+{{- end }}

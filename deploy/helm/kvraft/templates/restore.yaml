@@ -1,0 +1,56 @@
+{{- /* A Job rather than an init container, which would restore again whenever pod 1 lost its volume. */ -}}
+{{- if (.Values.restore).file }}
+{{- if not .Values.backups.claimName }}
+{{- fail "restore.file is read from the backup volume: set backups.claimName" }}
+{{- end }}
+{{- if .Values.invitations }}
+{{- fail "a restore creates a new cluster: remove invitations and set founders to the number of replicas" }}
+{{- end }}
+{{- $name := include "kvraft.name" . }}
+# The StatefulSet adopts this claim by name.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-{{ $name }}-1
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+  annotations: {helm.sh/resource-policy: keep}
+spec:
+  {{- include "kvraft.dataClaim" . | trim | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-restore
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      {{- include "kvraft.podSettings" . | trim | nindent 6 }}
+      {{- with (.Values.affinity).nodeAffinity }}
+      affinity:
+        nodeAffinity: {{- toYaml . | nindent 10 }}
+      {{- end }}
+      containers:
+        - name: restore
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          args:
+            - restore
+            - {{ printf "/backups/%s" .Values.restore.file | quote }}
+            - --config=/etc/kvraft/config/pod-1.toml
+            {{- if .Values.restore.acceptResurrection }}
+            - --accept-resurrection
+            {{- else }}
+            - {{ .Values.restore.erasures | default (printf "%s-erasures.jsonl" .Release.Name) | printf "--erasures=/backups/%s" | quote }}
+            {{- end }}
+            {{- if .Values.backups.keySecret }}
+            - --encryption-key=/etc/kvraft/backups/key
+            {{- end }}
+          {{- include "kvraft.containerSettings" . | trim | nindent 10 }}
+      volumes:
+        - {name: data, persistentVolumeClaim: {claimName: data-{{ $name }}-1}}
+        {{- include "kvraft.volumes" . | trim | nindent 8 }}
+{{- end }}
