@@ -36,13 +36,14 @@ def test_what_is_told_arrives_and_no_child_can_tell_it(
 
 def test_a_restart_is_not_tried_where_it_does_not_help() -> None:
     (codes,) = re.findall(r"^RestartPreventExitStatus=(.*)$", UNIT.read_text(), re.MULTILINE)
-    cured = {exit_codes.OK, exit_codes.UNEXPECTED, exit_codes.STORAGE_FAILURE}
+    cured = {exit_codes.OK, exit_codes.UNEXPECTED, exit_codes.ADDRESS_IN_USE, exit_codes.STORAGE_FAILURE}
     assert set(map(int, codes.split())) == {code for code in exit_codes.MEANINGS if code < 100} - cured
 
 
 @needs_systemd
 @pytest.mark.parametrize("source", sorted(UNIT.parent.iterdir()), ids=lambda path: path.name)
 def test_a_unit_is_sound_and_leaves_little_to_an_attacker(source: Path, tmp_path: Path) -> None:
+    assert "ProcSubset=" not in source.read_text(), "process metrics need /proc/stat"
     unit = tmp_path / source.name
     unit.write_text(source.read_text().replace("/opt/kvraft/bin/kvraft", shutil.which("true") or "/bin/true"))
     verified = subprocess.run(
