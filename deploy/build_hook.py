@@ -1,4 +1,4 @@
-"""Writes into what is built from which commit it was built; `kvraft --version` tells it."""
+"""Records the source commit in built packages, for `kvraft --version`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class CommitHook(BuildHookInterface[Any]):
     """A source distribution has the file already."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Adds the file, unless this is an installation that follows a checkout."""
+        """Adds the file, unless this is an editable install."""
         root = Path(self.root)
         if version == "editable":
             return
@@ -32,12 +32,12 @@ class CommitHook(BuildHookInterface[Any]):
             build_data["force_include"][str(written)] = COMMIT
 
     def finalize(self, *_: object) -> None:
-        """Leaves nothing but what was built."""
+        """Removes the temporary file."""
         (Path(self.directory) / "commit.txt").unlink(missing_ok=True)
 
 
 def _git(root: Path, *words: str) -> str:
-    """Returns what git says; nothing where there is none, or no repository."""
+    """Returns git's output; empty without git or outside a repository."""
     if shutil.which("git") is None:
         return ""
     ran = subprocess.run(["git", "-C", root, *words], capture_output=True, text=True, check=False)

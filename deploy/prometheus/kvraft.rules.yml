@@ -1,9 +1,9 @@
-# Alerts for Prometheus. Each has a section of its name in docs/monitoring.md, and a test beside this file.
-# Expressions go by `job`: give each cluster a job of its own.
+# Prometheus alerts. Runbooks are in docs/monitoring.md, tests in kvraft.test.yml.
+# Expressions group by `job`: use one scrape job per cluster.
 groups:
   - name: kvraft
     rules:
-      # A cluster that told something within a week, or none did.
+      # Fires for a cluster that was scraped within the last week, or if none was.
       - alert: KvraftNotScraped
         expr: |
           count by (job) (last_over_time(kvraft_build_info[7d])) unless count by (job) (kvraft_build_info)
@@ -11,7 +11,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.job }}{{ . }}: {{ end }}no node of kvraft tells anything."
+          summary: "{{ with $labels.job }}{{ . }}: {{ end }}no kvraft node is being scraped."
           runbook: docs/monitoring.md#kvraftnotscraped
 
       - alert: KvraftNoLeader
@@ -19,7 +19,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: no node knows a leader, nothing can be written."
+          summary: "{{ $labels.job }}: the cluster has no leader and rejects writes."
           runbook: docs/monitoring.md#kvraftnoleader
 
       - alert: KvraftMajorityAtRisk
@@ -29,7 +29,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: if one more node fails, the cluster stops."
+          summary: "{{ $labels.job }}: one more node failure will cause quorum loss."
           runbook: docs/monitoring.md#kvraftmajorityatrisk
 
       - alert: KvraftMemberDown
@@ -37,7 +37,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the leader does not hear node {{ $labels.member }}."
+          summary: "{{ $labels.job }}: the leader cannot reach node {{ $labels.member }}."
           runbook: docs/monitoring.md#kvraftmemberdown
 
       - alert: KvraftElections
@@ -52,22 +52,22 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} lacks {{ $value }} entries."
+          summary: "{{ $labels.instance }} lags by {{ $value }} entries."
           runbook: docs/monitoring.md#kvraftnodebehind
 
       - alert: KvraftAlarm
         expr: max by (job, kind, member) (kvraft_alarm{kind=~"diverged|no-space"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: alarm {{ $labels.kind }} of node {{ $labels.member }}."
+          summary: "{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member }}."
           runbook: docs/monitoring.md#kvraftalarm
 
       - alert: KvraftWarning
-        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused"}) == 1
+        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: alarm {{ $labels.kind }} of node {{ $labels.member }}."
+          summary: "{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member }}."
           runbook: docs/monitoring.md#kvraftalarm
 
       - alert: KvraftDiskFullSoon
@@ -75,7 +75,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no room for growth in four hours, if it goes on like this."
+          summary: "{{ $labels.instance }} is predicted to run out of disk space within 4 hours."
           runbook: docs/monitoring.md#kvraftdiskfullsoon
 
       - alert: KvraftDiskSlow
@@ -83,7 +83,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one of a hundred writes of the log takes {{ $value | humanizeDuration }}."
+          summary: "{{ $labels.instance }}: p99 log write latency is {{ $value | humanizeDuration }}."
           runbook: docs/monitoring.md#kvraftdiskslow
 
       - alert: KvraftLoopLate
@@ -91,7 +91,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the event loop is {{ $value | humanizeDuration }} late."
+          summary: "{{ $labels.instance }}: p99 event loop lag is {{ $value | humanizeDuration }}."
           runbook: docs/monitoring.md#kvraftlooplate
 
       - alert: KvraftCallsFail
@@ -101,7 +101,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of all calls fail for want of a working cluster."
+          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of requests fail with server-side errors."
           runbook: docs/monitoring.md#kvraftcallsfail
 
       - alert: KvraftBackupOld
@@ -112,15 +112,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.job }}: {{ if gt $value 1e9 }}no backup was ever made.{{ else
+            {{ $labels.job }}: {{ if gt $value 1e9 }}no backup has succeeded yet.{{ else
             }}the last backup was made {{ $value | humanizeDuration }} ago.{{ end }}
           runbook: docs/monitoring.md#kvraftbackupold
 
+      # The last 20% of the lifetime, at most 14 days.
       - alert: KvraftCertificateEnds
-        expr: kvraft_certificate_end_timestamp_seconds - time() < 14 * 86400
+        expr: |
+          kvraft_certificate_end_timestamp_seconds - time() < 14 * 86400
+          unless kvraft_certificate_end_timestamp_seconds - time()
+          >= 0.2 * (kvraft_certificate_end_timestamp_seconds - kvraft_certificate_start_timestamp_seconds)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the certificate for {{ $labels.link }} ends in {{ $value | humanizeDuration }}."
+          summary: "{{ $labels.instance }}: the certificate for {{ $labels.link }} expires in {{ $value | humanizeDuration }}."
           runbook: docs/monitoring.md#kvraftcertificateends
 
       - alert: KvraftVersionsMixed
@@ -128,5 +132,5 @@ groups:
         for: 1d
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: an upgrade was begun a day ago and is not finished."
+          summary: "{{ $labels.job }}: nodes have run different versions for over a day."
           runbook: docs/monitoring.md#kvraftversionsmixed

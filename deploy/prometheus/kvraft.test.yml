@@ -1,8 +1,8 @@
-# promtool test rules kvraft.test.yml: each alert where it must come, and just short of it.
+# promtool test rules kvraft.test.yml: checks each alert above and just below its threshold.
 rule_files: [kvraft.rules.yml]
 evaluation_interval: 1m
 tests:
-  - name: a cluster in order raises nothing
+  - name: a healthy cluster raises no alert
     interval: 1m
     input_series:
       - {series: 'kvraft_build_info{job="chat", instance="a", version="1", python="3.13", feature_level="1"}', values: 1x1500}
@@ -42,7 +42,7 @@ tests:
       - {eval_time: 1500m, alertname: KvraftVersionsMixed}
       - {eval_time: 30m, alertname: KvraftNotScraped}
 
-  - name: no node tells anything
+  - name: no node is scraped
     interval: 1m
     input_series: []
     alert_rule_test:
@@ -50,7 +50,7 @@ tests:
         alertname: KvraftNotScraped
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: no node of kvraft tells anything., runbook: docs/monitoring.md#kvraftnotscraped}
+            exp_annotations: {summary: no kvraft node is being scraped., runbook: docs/monitoring.md#kvraftnotscraped}
 
   - name: one of two clusters is dead, for days
     interval: 1m
@@ -66,11 +66,11 @@ tests:
         exp_alerts: &mail
           - exp_labels: {severity: critical, job: mail}
             exp_annotations:
-              summary: "mail: no node of kvraft tells anything."
+              summary: "mail: no kvraft node is being scraped."
               runbook: docs/monitoring.md#kvraftnotscraped
       - {eval_time: 4000m, alertname: KvraftNotScraped, exp_alerts: *mail}
 
-  - name: the majority is lost
+  - name: quorum loss
     interval: 1m
     input_series:
       - {series: 'kvraft_raft_has_leader{job="chat", instance="a"}', values: 1 1 0x20}
@@ -81,10 +81,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: chat}
             exp_annotations:
-              summary: "chat: no node knows a leader, nothing can be written."
+              summary: "chat: the cluster has no leader and rejects writes."
               runbook: docs/monitoring.md#kvraftnoleader
 
-  - name: one of three is down, and the leader tells it; the last leader's numbers are still there
+  - name: one of three is down, with stale series from the previous leader
     interval: 1m
     input_series:
       - {series: 'kvraft_raft_voters{job="chat", instance="a"}', values: 3x20}
@@ -97,14 +97,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: chat, instance: a}
             exp_annotations:
-              summary: "chat: if one more node fails, the cluster stops."
+              summary: "chat: one more node failure will cause quorum loss."
               runbook: docs/monitoring.md#kvraftmajorityatrisk
       - eval_time: 6m
         alertname: KvraftMemberDown
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a, member: "2"}
             exp_annotations:
-              summary: "chat: the leader does not hear node 2."
+              summary: "chat: the leader cannot reach node 2."
               runbook: docs/monitoring.md#kvraftmemberdown
 
   - name: one of five is down
@@ -148,58 +148,58 @@ tests:
         alertname: KvraftNodeBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: b}
-            exp_annotations: {summary: b lacks 20000 entries., runbook: docs/monitoring.md#kvraftnodebehind}
+            exp_annotations: {summary: b lags by 20000 entries., runbook: docs/monitoring.md#kvraftnodebehind}
       - eval_time: 1m
         alertname: KvraftAlarm
         exp_alerts:
           - exp_labels: {severity: critical, job: chat, kind: no-space, member: "2"}
-            exp_annotations: {summary: "chat: alarm no-space of node 2.", runbook: docs/monitoring.md#kvraftalarm}
+            exp_annotations: {summary: "chat: alarm no-space on node 2.", runbook: docs/monitoring.md#kvraftalarm}
       - eval_time: 6m
         alertname: KvraftWarning
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, kind: clock-skew, member: "3"}
-            exp_annotations: {summary: "chat: alarm clock-skew of node 3.", runbook: docs/monitoring.md#kvraftalarm}
+            exp_annotations: {summary: "chat: alarm clock-skew on node 3.", runbook: docs/monitoring.md#kvraftalarm}
       - eval_time: 30m
         alertname: KvraftDiskFullSoon
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a}
             exp_annotations:
-              summary: a has no room for growth in four hours, if it goes on like this.
+              summary: a is predicted to run out of disk space within 4 hours.
               runbook: docs/monitoring.md#kvraftdiskfullsoon
       - eval_time: 20m
         alertname: KvraftDiskSlow
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a}
             exp_annotations:
-              summary: "a: one of a hundred writes of the log takes 243.2ms."
+              summary: "a: p99 log write latency is 243.2ms."
               runbook: docs/monitoring.md#kvraftdiskslow
       - eval_time: 20m
         alertname: KvraftLoopLate
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a}
             exp_annotations:
-              summary: "a: the event loop is 955.4ms late."
+              summary: "a: p99 event loop lag is 955.4ms."
               runbook: docs/monitoring.md#kvraftlooplate
       - eval_time: 20m
         alertname: KvraftCallsFail
         exp_alerts:
           - exp_labels: {severity: critical, job: chat}
             exp_annotations:
-              summary: "chat: 6% of all calls fail for want of a working cluster."
+              summary: "chat: 6% of requests fail with server-side errors."
               runbook: docs/monitoring.md#kvraftcallsfail
       - eval_time: 10m
         alertname: KvraftCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a, link: peers}
             exp_annotations:
-              summary: "a: the certificate for peers ends in 10d 0h 0m 0s."
+              summary: "a: the certificate for peers expires in 10d 0h 0m 0s."
               runbook: docs/monitoring.md#kvraftcertificateends
       - eval_time: 1442m
         alertname: KvraftVersionsMixed
         exp_alerts:
           - exp_labels: {severity: warning, job: chat}
             exp_annotations:
-              summary: "chat: an upgrade was begun a day ago and is not finished."
+              summary: "chat: nodes have run different versions for over a day."
               runbook: docs/monitoring.md#kvraftversionsmixed
 
   - name: backups are not made any more
@@ -217,7 +217,7 @@ tests:
               summary: "chat: the last backup was made 2h 20m 0s ago."
               runbook: docs/monitoring.md#kvraftbackupold
 
-  - name: no backup was ever made, since the directory was never mounted (0 is long ago, but not for promtool)
+  - name: no backup has succeeded yet, since the directory was never mounted (0 is long ago, but not for promtool)
     interval: 1m
     input_series:
       - {series: 'kvraft_backup_timestamp_seconds{job="chat", instance="a"}', values: -1700000000x200}
@@ -228,5 +228,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: chat}
             exp_annotations:
-              summary: "chat: no backup was ever made."
+              summary: "chat: no backup has succeeded yet."
               runbook: docs/monitoring.md#kvraftbackupold
+
+  - name: a 1-hour certificate
+    interval: 5m
+    input_series:
+      - {series: 'kvraft_certificate_start_timestamp_seconds{job="chat", instance="a", link="peers"}', values: 0x12}
+      - {series: 'kvraft_certificate_end_timestamp_seconds{job="chat", instance="a", link="peers"}', values: 3600x12}
+    alert_rule_test:
+      - {eval_time: 45m, alertname: KvraftCertificateEnds}
+      - eval_time: 50m
+        alertname: KvraftCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat, instance: a, link: peers}
+            exp_annotations:
+              summary: "a: the certificate for peers expires in 10m 0s."
+              runbook: docs/monitoring.md#kvraftcertificateends

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import Client, SyncClient, TlsFiles, Unavailable
-from kvraft.testing import LocalCluster
+from kvraft.testing import LocalCluster, local_cluster
 from kvraft.tls.authority import Authorities
 from kvraft.tls.local import HOSTS
 from tests.certificates import SERVER, Issued, issue
@@ -23,8 +23,11 @@ WRITERS = 64
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster(secure=True) as cluster:
-        yield cluster
+    with pytest.MonkeyPatch.context() as patch:
+        # A stalled process must not cause the election that the rotation test rules out.
+        patch.setattr(local_cluster, "_FLAGS", (*local_cluster._FLAGS, "--election-timeout-ms=3000"))
+        with LocalCluster(secure=True) as cluster:
+            yield cluster
 
 
 def certificates(cluster: LocalCluster) -> Path:
