@@ -93,3 +93,37 @@ def test_all_that_was_acknowledged_comes_back_and_nobody_goes_on_from_what_never
                 await new.assert_equal_states()
 
     asyncio.run(story())
+
+
+def test_an_end_users_cursor_survives_two_restores_of_one_backup(tmp_path: Path) -> None:
+    saved = tmp_path / "monday.kvraft"
+    cursors = {"phone": 0, "tv": 0}
+
+    async def chat(cluster: Cluster, texts: list[str]) -> int:
+        async with cluster.client() as service, cluster.client(token=cluster.user_token("bob")) as bob:
+            await service.sessions.register_device("bob", "tv")
+            for text in texts:
+                await service.messages.send("ann", to="bob", text=text)
+            for device_id, cursor in cursors.items():
+                if cursor:
+                    await bob.messages.acknowledge("bob", device_id, through_seq=cursor)
+                pulled = await bob.messages.pull("bob", device_id, after_seq=cursor)
+                assert [each.message.text for each in pulled.deliveries] == texts
+                cursors[device_id] = pulled.deliveries[-1].seq
+            return (await service.kv.put(b"chat/token", b"")).header.revision
+
+    async def story() -> None:
+        old = Cluster(tmp_path / "old", nodes=1, auth=True)
+        async with old, old.admin() as admin:
+            await admin.sessions.register_device("bob", "phone")
+            await admin.messages.send("ann", to="bob", text="in the backup")
+            cursors["phone"] = 1
+            saved.write_bytes(b"".join([chunk.data async for chunk in admin.cluster.backup()]))
+            revisions = [await chat(old, ["1", "2", "3"])]
+        for name in ("first", "second"):
+            new, _ = await restore(saved, old, tmp_path / name, "--accept-resurrection")
+            async with new:
+                revisions.append(await chat(new, [f"{name} {number}" for number in range(4)]))
+        assert revisions[0] < revisions[1] < revisions[2] < 2**53
+
+    asyncio.run(story())

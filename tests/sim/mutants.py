@@ -561,7 +561,7 @@ MUTANTS = (
     Mutant("one clock decides", _one_clock_decides),
     Mutant("leader without room keeps leading", _leader_without_room_keeps_leading),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in MEMBERSHIP_MUTANTS),
-    *(Mutant(name, apply) for name, apply in MAIL_MUTANTS),
+    *(Mutant(name, apply, Kind.MAIL) for name, apply in MAIL_MUTANTS),
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),
 )
 
@@ -590,6 +590,7 @@ def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = SEEDS_MAX) -> C
 
 CHECKERS = {
     "checker.py": "mail",
+    "feature_probe.py": "feature levels",
     "guest.py": "rights",
     "lifetimes.py": "owners of leases",
     "model.py": "leases and the log",

@@ -136,7 +136,7 @@ class Simulation:
         node_ids = [NodeId(node_id) for node_id in voters + learners]
         membership = self._stream("membership")
         self._members_change = kind_of(seed) is Kind.KEYS and membership.random() < SHARE
-        self._is_upgraded = (
+        self._is_upgraded = kind_of(seed) is Kind.MAIL or (
             kind_of(seed) is Kind.KEYS
             and not self._members_change
             and self._stream("upgrades").random() < upgrades.SHARE
@@ -208,7 +208,10 @@ class Simulation:
                 if self._members_change
                 else None
             )
-            upgrade = Upgrade(self.world, self._stream("upgrade")) if self._is_upgraded else None
+            is_early = self._seed % 10 == 0  # every other messaging run
+            upgrade = (
+                Upgrade(self.world, self._stream("upgrade"), is_early=is_early) if self._is_upgraded else None
+            )
             forger = Forger(self.world, self._stream("forger"), dreams=dreams)
             self.timeline.run_until(self._healed_us)
             nemesis.heal()

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tests.sim.host import Host, World
 
 SHARE = 0.2
-"""Of the runs of keys whose members stay the same."""
+"""Of the runs of keys whose members stay the same. Every messaging run has an upgrade."""
 OLD = Build("old", 1, 1)
 NEW = Build("new", 1, 2)
 BROUGHT_BY_2 = mark(command_pb2.Command(unregister_client={"client_id": (1 << 64) - 2}), NO_OPERATION)
@@ -36,11 +36,13 @@ BROUGHT_BY_2 = mark(command_pb2.Command(unregister_client={"client_id": (1 << 64
 class Upgrade:
     """Somebody who replaces programs, asks for the end of the upgrade, and uses what it brings."""
 
-    def __init__(self, world: World, chance: random.Random) -> None:
+    def __init__(self, world: World, chance: random.Random, *, is_early: bool = False) -> None:
+        """`is_early`: steps come so fast that most of the run is at the new level."""
         self._world = world
         self._chance = chance
         self._is_over = False
-        self._pause_us = chance.choice((300, 1_000, 3_000)) * MS_US
+        self._pause_us = (100 if is_early else chance.choice((300, 1_000, 3_000))) * MS_US
+        self._rollback_share = 0.0 if is_early else 0.1
         for machine in world.machines.values():
             machine.build = OLD
         world.on_heard = self._heard
@@ -97,7 +99,7 @@ class Upgrade:
             leader.post(leader.life, lambda leader=leader: self._finalize(leader))
 
     def _replace(self, host: Host) -> None:
-        build = OLD if self._chance.random() < 0.1 else NEW
+        build = OLD if self._chance.random() < self._rollback_share else NEW
         if host.is_up and build != host.build:
             host.build = build
             host.crash(f"to run the {build.version} program")

@@ -4,6 +4,7 @@ story       what was asked and answered, and what was delivered: all that the ch
 requests    a command, repeated at any node until it is answered
 people      who sends what to whom
 guest       whose rights change all the time
+feature_probe   commands whose results depend on the feature level
 devices     who receives and acknowledges, connected or not
 checker     the rules, applied to a story
 workload    all of them together, as one run has them

@@ -7,15 +7,17 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from kvraft.machine import machine
+from kvraft.machine import features, machine
 from kvraft.machine.users import blocks, bodies, sent
 from kvraft.machine.users.open_queue import OpenQueue
 from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.machine.users.space import Touched
+from kvraft.node.applying import Applying
 from kvraft.node.deliveries.attachment import Attachment, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import AckConfirmed
+from kvraft.raft.types import Entry, EntryKind
 
 Patch = pytest.MonkeyPatch
 
@@ -100,6 +102,23 @@ def _rights_count_at_the_door_alone(patch: Patch) -> None:
     patch.setattr(machine, "rights_changed", lambda *_: False)
 
 
+def _applies_at_the_latest_level(patch: Patch) -> None:
+    """Uses the newest configuration in the log, so a replay or a lagging node applies old entries
+    differently."""
+
+    def begin(applying: Applying, entry: Entry) -> object:
+        replica = applying._replica
+        if entry.kind is not EntryKind.COMMAND:
+            return iter(())
+        return replica.machine.apply(entry.data, entry.term, replica.raft.configuration.level)
+
+    patch.setattr(Applying, "_begin", begin)
+
+
+def _feature_from(name: str, level: int) -> Callable[[Patch], None]:
+    return lambda patch: patch.setattr(features, name, level)
+
+
 MAIL_MUTANTS: tuple[tuple[str, Callable[[Patch], None]], ...] = (
     ("messages sent again are new ones", _forgets_what_was_sent),
     ("messages are remembered too briefly", _remembers_one_generation),
@@ -110,4 +129,11 @@ MAIL_MUTANTS: tuple[tuple[str, Callable[[Patch], None]], ...] = (
     ("a shared body is never released", _bodies_are_never_released),
     ("a queue's last number is given again", _numbers_are_given_twice),
     ("rights that were withdrawn still count for a command", _rights_count_at_the_door_alone),
+    ("entry applied at the level of a later entry", _applies_at_the_latest_level),
+    ("sequence numbers continue before level 2", _feature_from("MONOTONIC_SEQUENCES", 0)),
+    ("collapse keys are private before level 2", _feature_from("SENDER_COLLAPSE_KEYS", 0)),
+    ("blocks stop group adds before level 2", _feature_from("BLOCKED_INVITATIONS", 0)),
+    ("a re-registered device reuses numbers", _feature_from("MONOTONIC_SEQUENCES", 3)),
+    ("an end user collapses another's message", _feature_from("SENDER_COLLAPSE_KEYS", 3)),
+    ("a blocked user adds the blocker to a group", _feature_from("BLOCKED_INVITATIONS", 3)),
 )

@@ -11,6 +11,7 @@ from tests.sim.host import World
 from tests.sim.laws import Journal
 from tests.sim.mail.checker import DEVICES, check_state, check_story
 from tests.sim.mail.devices import Receiver
+from tests.sim.mail.feature_probe import FeatureProbe
 from tests.sim.mail.guest import Guest
 from tests.sim.mail.people import Moods, Sender, register_everybody
 from tests.sim.mail.story import Story
@@ -37,6 +38,7 @@ class MailWorkload:
             for number in range(1, chance.randrange(2, 5))
         ]
         self._guest = Guest(world, stream("guest"))
+        self._probe = FeatureProbe(world, stream("features"))
         self._moods = Moods(world, self._story, stream("moods"))
         self._receivers = [
             Receiver(device, world, self._story, stream(f"device {device}")) for device in DEVICES
@@ -47,7 +49,7 @@ class MailWorkload:
         return len(self._story.sendings)
 
     def stop(self) -> None:
-        for actor in (*self._senders, self._guest, self._moods, *self._receivers):
+        for actor in (*self._senders, self._guest, self._probe, self._moods, *self._receivers):
             actor.is_stopped = True
         for sender in self._senders:
             self._world.timeline.after(GOODBYE_US, sender.say_goodbye)
@@ -70,4 +72,5 @@ class MailWorkload:
                 part = "receipt's next part" if given.message_id.count("-") > 1 else "receipt"
                 self._world.report.events[f"{part} delivered"] += 1
         self._guest.check()
+        self._probe.check(journal)
         check_story(self._story, check_state(replica.state))

@@ -6,6 +6,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys, kv
 from kvraft.machine.machine import read_revision
 from kvraft.machine.users import check, contacts, sessions
+from kvraft.machine.users import keys as user_keys
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.v1 import contact_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore, check_laws
@@ -45,3 +46,16 @@ def test_what_callers_would_go_on_from_begins_anew() -> None:
     while state_check.step(1_000):
         pass
     assert state_check.findings == []
+
+
+def test_a_shared_body_does_not_overwrite_one_with_the_same_truncated_id() -> None:
+    store = MessageStore(("bob", "phone"), ("bob", "tv"))
+    store.restore()
+    revision = store.send("first").header.revision
+    # Truncated IDs repeat every 2**48 revisions, shifted by one: occupy the next ID too.
+    taken = store.live()[0].entry.body_id + 1
+    store.state.put(user_keys.body_references_key(user_keys.body_key("bob", taken)), b"\0\0\0\1", None)
+    store.machine.skip_to(revision - 1 + (1 << 48))
+    store.send("second")
+    assert store.ids() == ["first", "second"]
+    assert store.live()[1].entry.body_id == taken + 1

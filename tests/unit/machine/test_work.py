@@ -138,3 +138,26 @@ def test_a_command_that_is_much_work_pauses_itself_and_is_the_same_in_the_end(
     assert len(pauses) > 5
     assert {pause[:2] for pause in pauses[:-1]} == {(True, before)}
     assert pauses[-1] == (False, after, True)
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+def test_a_large_fan_out_pauses_and_gives_the_same_state(*, is_scheduled: bool) -> None:
+    users = ["ada", *(f"user {number}" for number in range(59))]
+    outcomes = []
+    for allowance in (1 << 40, 500):
+        store = MessageStore(*((user_id, device_id) for user_id in users for device_id in "abcdef"))
+        store.create_group(*users)
+        command = Command(user_data={"send_message": store.request(group_id="g")})
+        if is_scheduled:
+            store.send(group_id="g", deliver_time={"seconds": store.now_ms // 1_000 + 1})
+            store.machine.clock_ms += 1_000
+            command = Command(expire={"term": 1, "user_data": True})
+        machine, groups = store.machine, []
+        machine.allowance = allowance
+        for group in machine.apply(entry(command), 1):
+            assert machine.allowance > -allowance
+            groups += [group] if group else []
+            machine.allowance = allowance
+        assert store.queue(users[-1], "f").live == 1
+        outcomes.append((groups, store.state.rows, machine._work))
+    assert outcomes[0] == outcomes[1]

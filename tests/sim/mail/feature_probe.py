@@ -1,0 +1,92 @@
+"""Commands whose results depend on the feature level, checked against the level at their place in the log."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+from kvraft.errors import RequestError
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine.caller import END_USER
+from kvraft.machine.results import Answer
+from kvraft.raft.configuration import Configuration
+from kvraft.raft.types import EntryKind
+from tests.sim.history import Violation
+from tests.sim.host import World
+from tests.sim.hostile import submit
+from tests.sim.laws import Journal
+from tests.sim.timeline import SECOND_US
+
+PACE_US = SECOND_US
+EXPECTED = {
+    1: {"members": 2, "messages": 1, "last_seq": 2},
+    2: {"members": 1, "messages": 2, "last_seq": 3},
+}
+
+
+def _command(user_id: str, blocked_id: str) -> bytes:
+    """Registers a device again, collapses across senders, and adds a user to the group of someone blocked."""
+    phone = {"user_id": user_id, "device_id": "phone"}
+
+    def send(sender_id: str) -> dict[str, Any]:
+        message = {"message_id": "m", "sender_id": sender_id, "user_id": user_id}
+        return {"send_message": {"message": message, "collapse_key": "k"}}
+
+    steps = [
+        {"register_device": phone},
+        {"register_device": phone | {"device_id": "tv"}},
+        {"register_device": phone | {"user_id": blocked_id}},
+        send("a"),
+        {"remove_device": phone},
+        {"register_device": phone},
+        send("b"),
+        send("c"),
+        {"block_user": {"user_id": user_id, "blocked_id": blocked_id}},
+        {"create_group": {"group": {"group_id": user_id}, "owner_id": blocked_id, "member_ids": [user_id]}},
+        {"purge_queue": phone},
+        {"acknowledge_messages": phone},
+    ]
+    commands = [{"user_data": step} for step in steps]
+    return command_pb2.Command(list={"commands": commands}, principal=END_USER + "a").SerializeToString()
+
+
+class FeatureProbe:
+    """Submits such commands throughout a run, each for new users."""
+
+    def __init__(self, world: World, chance: random.Random) -> None:
+        self._world = world
+        self._chance = chance
+        self._count = 0
+        self._observed: dict[bytes, dict[str, int]] = {}
+        self.is_stopped = False
+        world.timeline.after(PACE_US, self._step)
+
+    def check(self, journal: Journal) -> None:
+        """Raises Violation."""
+        level = 1
+        for index, entry in sorted(journal.items()):
+            if entry.kind is EntryKind.CONFIGURATION:
+                level = Configuration.decode(entry.data).level or 1
+            for command, observed in self._observed.items():
+                if command in entry.data:
+                    self._world.report.events[f"probe at feature level {level}"] += 1
+                    if observed != EXPECTED[level]:
+                        raise Violation(f"entry {index} at feature level {level} resulted in {observed}")
+
+    def _step(self) -> None:
+        if self.is_stopped:
+            return
+        self._world.timeline.after(PACE_US, self._step)
+        self._count += 1
+        command = _command(f"p{self._count}", f"q{self._count}")
+
+        def answered(answer: Answer | RequestError) -> None:
+            if isinstance(answer, Answer):
+                created, purged, acknowledged = (each.result.response for each in answer.result.answers[-3:])
+                self._observed[command] = {
+                    "members": created.group.member_count,
+                    "messages": purged.purged,
+                    "last_seq": acknowledged.ack_floor,
+                }
+
+        submit(self._world, self._chance, command, answered)
