@@ -65,7 +65,7 @@ class Node:
     def __init__(
         self,
         make_replica: Callable[[int], Replica],
-        certificates: Mapping[str, int] = MappingProxyType({}),
+        certificates: Mapping[cluster_pb2.AlarmKind, str] = MappingProxyType({}),
     ) -> None:
         """`make_replica(now_ms)` is called once, with this node's clock. `certificates`: see `Alarms`."""
         self._loop = asyncio.get_running_loop()

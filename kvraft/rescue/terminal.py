@@ -155,7 +155,7 @@ def recover(path: Path, words: str | None) -> int:
         return _refused(f"{error}. Start this command again when that is mended", exit_codes.STORAGE_FAILURE)
     except UnknownCommandError as error:
         return _refused(str(error), exit_codes.UNKNOWN_COMMAND)
-    click.echo(_what_next(path, founded))
+    click.echo(_what_next(founded))
     return exit_codes.OK
 
 
@@ -194,7 +194,7 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) begins with node {i
         text += f"""
 
 Tokens ended: {restored.ended_tokens}, since one may have been revoked. Where rights count nobody comes in
-without one: start node {identity.node_id} with `local_socket`, and make others there (docs/security.md)."""
+without one: start node {identity.node_id} with `local_socket`, and make others there (docs/recovery.md)."""
     return text
 
 
@@ -217,7 +217,7 @@ nothing.
 """
 
 
-def _what_next(path: Path, founded: NewCluster) -> str:
+def _what_next(founded: NewCluster) -> str:
     identity, member = founded.identity, founded.member
     invitation = Invitation(
         cluster_id=identity.cluster_id,
@@ -231,7 +231,7 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) begins with node {i
 {founded.revision}.
 
 1. Move the data directories of all other old nodes aside, so that they never serve as the old cluster again.
-2. Start this node as before. If that was with --join, start it with
-   kvraft serve --data-dir {path} --join {invitation.encode()}
+2. Start this node with its usual configuration, including TLS. If it uses `join`, replace only that value:
+   --join {invitation.encode()}
 3. Add the others as new nodes: kvctl member add CLIENT_ADDRESS PEER_ADDRESS
 4. Delete {founded.replaced}, where the old node is kept, when nobody needs it any more."""
