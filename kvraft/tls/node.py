@@ -40,7 +40,6 @@ class NodeTls:
         self.to_peers: CallerCredentials | None = None
         self.alarms: dict[cluster_pb2.AlarmKind, str] = {}
         """Messages of the active certificate alarms; updated in place."""
-        self.expiring = self.alarms
         self._remind_at_s = 0.0
         has_data = _has_data(config)
         self._addresses = _configured_addresses(config, has_data=has_data)
@@ -72,7 +71,7 @@ class NodeTls:
         return [*defects, *self._expiry_warnings()]
 
     async def watch(
-        self, redial: Callable[[], None], addresses: Callable[[], MemberAddresses | None] = lambda: None
+        self, redial: Callable[[], None], addresses: Callable[[], MemberAddresses | None]
     ) -> None:
         """Reloads changed files until cancelled. `redial` reconnects to the peers; `addresses` returns this
         node's addresses in the current membership."""

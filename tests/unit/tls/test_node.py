@@ -9,11 +9,13 @@ from pathlib import Path
 
 import grpc
 import pytest
+from click.testing import CliRunner
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
 from kvraft.addresses import MemberAddresses
-from kvraft.config import load_config
+from kvraft.commands import main
+from kvraft.config import flag, load_config
 from kvraft.tls.authority import NODE_FILES, Authorities
 from kvraft.tls.description import describe
 from kvraft.tls.files import TlsError
@@ -188,3 +190,21 @@ def test_pem_files_from_windows_are_accepted(
     assert peers_connect(files.start())
     assert "subject  CN=node 1" in describe(files.directory / "server.pem")
     assert Authorities(files.directory.parent).certify_node(2, ["node2"]).is_dir()
+
+
+def test_config_check_validates_certificates(files: Files) -> None:
+    words = ["config", "check", *(f"{flag(key)}={value}" for key, value in files.flags.items())]
+    files.start(has_data=True)
+    assert CliRunner().invoke(main, words).exit_code == 0
+    DEFECTS["clientAuth"](files.peer_ca).write(files.directory, "peer")
+    result = CliRunner().invoke(main, words)
+    assert result.exit_code == 2
+    assert "lacks the extended key usage clientAuth" in result.output
+
+
+def test_a_new_member_gets_the_transport_settings(files: Files) -> None:
+    config, _ = load_config(file=None, environment={}, flags=files.flags)
+    assert config.transport_flags == [f"{flag(key)}={files.flags[key]}" for key in NODE_FILES]
+    plaintext = {key: value for key, value in files.flags.items() if key not in NODE_FILES}
+    config, _ = load_config(file=None, environment={}, flags={**plaintext, "insecure": "true"})
+    assert config.transport_flags == ["--insecure"]
