@@ -38,7 +38,7 @@ def connect(
                 tls=settings.tls,
                 token=settings.token_file,
                 timeout_s=settings.timeout_s,
-                register=register,
+                idempotency_keys=not register,
             )
         with client:
             try:

@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -16,7 +18,7 @@ if TYPE_CHECKING:
 ResultT = TypeVar("ResultT")
 Handler = Callable[[int, FrameType | None], Any] | int | None
 """As `signal.getsignal` has it. `None`: it is not Python's, and stays."""
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+ENDING = tuple(signal.Signals[name] for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
 
 
 class Interrupted(KeyboardInterrupt):
@@ -31,13 +33,26 @@ class Interrupted(KeyboardInterrupt):
 def raised() -> Iterator[None]:
     """Within, a signal raises Interrupted where the main thread is. Afterwards all is as it was."""
     before = {signum: signal.getsignal(signum) for signum in ENDING}
+    hook = sys.unraisablehook
+    sys.unraisablehook = partial(_redeliver, hook)
     try:
         for signum in _not_ignored():
             signal.signal(signum, _raise)
         yield
     finally:
+        sys.unraisablehook = hook
         for signum, handler in before.items():
             signal.signal(signum, handler)
+
+
+def _redeliver(otherwise: Callable[[sys.UnraisableHookArgs], object], lost: sys.UnraisableHookArgs) -> None:
+    """Resends a signal that interrupted a finalizer, where Python would print a traceback and carry on."""
+    if isinstance(lost.exc_value, Interrupted):
+        import threading
+
+        threading.Timer(0.05, os.kill, (os.getpid(), lost.exc_value.signum)).start()
+    else:
+        otherwise(lost)
 
 
 def _not_ignored() -> list[signal.Signals]:
@@ -63,7 +78,7 @@ def run(coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
         task: Task[ResultT] = runner.get_loop().create_task(coroutine)
         before = {signum: signal.getsignal(signum) for signum in _not_ignored()}
         for signum in before:
-            runner.get_loop().add_signal_handler(signum, _cancel, task, signum, received)
+            _handle(runner.get_loop(), signum, partial(_cancel, task, signum, received))
         try:
             return runner.get_loop().run_until_complete(task)
         except asyncio.CancelledError:
@@ -74,6 +89,13 @@ def run(coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
             _give_back(runner.get_loop(), before)
 
 
+def _handle(loop: AbstractEventLoop, signum: int, action: Callable[[], None]) -> None:
+    try:
+        loop.add_signal_handler(signum, action)
+    except NotImplementedError:  # Windows
+        signal.signal(signum, lambda *_: loop.call_soon_threadsafe(action))
+
+
 def _cancel(task: Task[Any], signum: int, received: list[int]) -> None:
     received.append(signum)
     task.cancel(signum)
@@ -81,7 +103,8 @@ def _cancel(task: Task[Any], signum: int, received: list[int]) -> None:
 
 def _give_back(loop: AbstractEventLoop, before: dict[signal.Signals, Handler]) -> None:
     for signum, handler in before.items():
-        loop.remove_signal_handler(signum)
+        with suppress(NotImplementedError):
+            loop.remove_signal_handler(signum)
         signal.signal(signum, handler)
 
 
@@ -95,6 +118,8 @@ def is_the_terminals(signum: int) -> bool:
     well."""
     if signum != signal.SIGINT:
         return False
+    if not hasattr(os, "tcgetpgrp"):
+        return True  # on Windows, Ctrl-C reaches every process of the console
     try:
         terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY)
     except OSError:

@@ -12,6 +12,7 @@ Its rooms:
     client, errors       what a program begins with, and how a call can fail
     results, consistency, listing    what answers and reads have in common
     arguments            checks what a caller gives, by the annotations that the caller sees
+    coercions            other argument types, accepted for compatibility
     lazily, releases     what a client is made of, and what it holds until it is closed
     cluster, rates       what the nodes say about themselves, and how much they do
     backup_stream        all that they hold, as a file

@@ -4,6 +4,7 @@
 wrong type is a TypeError, a value that no message can hold a ValueError, both in words and before anything
 is queued or sent. What is right but not in its plain form (a bytearray, the text of an enum, any iterable
 for a sequence) is turned into that. A new method or field is covered by its annotation.
+`coercions` lists the other types that are accepted.
 """
 
 from __future__ import annotations
@@ -14,12 +15,14 @@ import inspect
 import math
 import operator
 import re
+import sys
 import types
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import kvraft.client
+from kvraft.client.coercions import coerce
 
 ClassT = TypeVar("ClassT", bound=type)
 Rule = Callable[[Any, str], Any]
@@ -70,21 +73,35 @@ def _checking(function: _Function, *, skip_first: bool, name: str | None = None)
             plain.add(tuple(map(type, args)))
         return function(*args, **kwargs)
 
+    if inspect.iscoroutinefunction(function):
+        _mark_as_coroutine_function(call)
     return call
+
+
+def _mark_as_coroutine_function(function: _Function) -> None:
+    """Tells `inspect` and `unittest.mock` that a plain function returns a coroutine. An `async def` wrapper
+    would delay the check, and the copying of mutable arguments, until the coroutine runs."""
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(function)
+    else:
+        # In 3.11 the bytecode decides how a function runs; this flag only describes it.
+        code = function.__code__
+        function.__code__ = code.replace(co_flags=code.co_flags | inspect.CO_COROUTINE)
 
 
 class _Arguments:
     """The rules for the arguments of one function."""
 
-    __slots__ = ("_positional", "_rules", "_skipped")
+    __slots__ = ("_annotations", "_positional", "_rules", "_skipped")
 
     def __init__(self, function: _Function, name: str, skipped: int) -> None:
         hints = hints_of(function)
         parameters = list(inspect.signature(function).parameters.values())[skipped:]
         self._skipped = skipped
+        self._annotations = [hints.get(parameter.name) for parameter in parameters]
         self._rules = {
             parameter.name: (
-                _rule(hints.get(parameter.name, Any)),
+                _parameter_rule(hints.get(parameter.name, Any), parameter),
                 f"{name}(): {parameter.name}",
                 parameter.default,
             )
@@ -114,8 +131,30 @@ class _Arguments:
 
     def are_plain(self, args: tuple[Any, ...]) -> bool:
         """Returns whether arguments of these very types need not be looked at again."""
-        given = zip(args[self._skipped :], self._positional, strict=False)
-        return all(rule is _bytes and type(value) is bytes for value, (rule, _, _) in given)
+        given = zip(args[self._skipped :], self._annotations, strict=False)
+        return all(annotation is bytes and type(value) is bytes for value, annotation in given)
+
+
+def _parameter_rule(annotation: Any, parameter: inspect.Parameter) -> Rule:
+    """Returns the rule of the annotation, with `coerce` as a fallback."""
+    rule = _rule(annotation)
+    is_sequence = get_origin(annotation) is Sequence
+    may_be_infinite = parameter.name == "wait_s"
+
+    def check(value: Any, where: str) -> Any:
+        if type(value) is annotation and (annotation is bytes or (annotation is str and value.isascii())):
+            return value
+        if is_sequence and isinstance(value, Iterator):
+            value = list(value)  # it may be read twice
+        if may_be_infinite and value == math.inf:
+            return value
+        try:
+            return rule(value, where)
+        except TypeError:
+            value = coerce(value, annotation, where, is_optional=parameter.default is not parameter.empty)
+        return rule(value, where)
+
+    return check
 
 
 def hints_of(function: _Function) -> dict[str, Any]:

@@ -63,6 +63,9 @@ class Client:
     outcome. With `zone` reads that need no leader (`STALE`, `AtLeast`) go to a node whose label `zone` is the
     same, if one works.
 
+    With `idempotency_keys`, the client does not register; each batch of writes carries a random key, which
+    the cluster stores for a day. Retries are safe, and a short-lived program saves two round trips.
+
     It belongs to the process that made it and to the event loop of its first call: in another one every call
     raises RuntimeError. A process that was forked from one that had used a client can have none.
     Raises TypeError, ValueError, RuntimeError.
@@ -77,10 +80,13 @@ class Client:
         timeout_s: float = 5.0,
         register: bool = True,
         zone: str = "",
+        idempotency_keys: bool = False,
     ) -> None:
         self._failover = Failover(endpoints, timeout_s, tls, token, zone)
         self._shared = _Shared(self._failover)
-        self._pipeline = Pipeline(self._failover, self._shared.leader, registers=register)
+        self._pipeline = Pipeline(
+            self._failover, self._shared.leader, registers=register, keyed=idempotency_keys
+        )
         self._releases = Releases(timeout_s)
 
     def with_timeout(self, timeout_s: float) -> Self:

@@ -104,6 +104,8 @@ class AddMemberResult:
     member: Member
     invitation: str
     """What the node is to be started with: `kvraft serve --join`. Good for one data directory."""
+    serve_flags: tuple[str, ...] = ()
+    """Further flags for `kvraft serve`: the TLS settings of the responding node, or `--insecure`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +147,9 @@ class AlarmKind(StrEnum):
     PEER_REFUSED = "peer-refused"
     """The member, or somebody in its name, sent what no correct node sends. It was refused."""
     CERTIFICATE_EXPIRING = "certificate-expiring"
-    """A certificate of the member ends within two weeks."""
+    """A certificate is near the end of its lifetime."""
+    TLS_MISCONFIGURED = "tls-misconfigured"
+    """A certificate or its renewal fails validation, or clients and peers share a CA."""
 
 
 _ALARM_KINDS = {
@@ -157,6 +161,7 @@ _ALARM_KINDS = {
     cluster_pb2.ALARM_KIND_PEER_REFUSED: AlarmKind.PEER_REFUSED,
     cluster_pb2.ALARM_KIND_CLOCK_SKEW: AlarmKind.CLOCK_SKEW,
     cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING: AlarmKind.CERTIFICATE_EXPIRING,
+    cluster_pb2.ALARM_KIND_TLS_MISCONFIGURED: AlarmKind.TLS_MISCONFIGURED,
 }
 
 
@@ -168,7 +173,7 @@ class Alarm:
     member_id: int
     message: str
     """For people: what happened and what to do."""
-    since: datetime
+    since: datetime = datetime(1970, 1, 1, tzinfo=UTC)
     """When the node that tells it noticed, by its clock."""
 
     @classmethod
@@ -227,18 +232,18 @@ class Status:
     """The log index up to which the state is durable in LMDB."""
     state_bytes: int
     """What the rows take in LMDB's file: this is what `state_quota_bytes` limits."""
-    state_file_bytes: int
+    state_file_bytes: int = 0
     """Of that file, which never becomes smaller by itself; what is free in it is used again."""
-    history_bytes: int
+    history_bytes: int = 0
     memory_table_bytes: int
     log_bytes: int
     uptime_ms: int
     members: tuple[Member, ...]
     alarms: tuple[Alarm, ...]
-    feature_level: int
+    feature_level: int = 0
     """Of the cluster: what every member can do, and clients may ask for."""
-    feature_level_min: int
-    feature_level_max: int
+    feature_level_min: int = 0
+    feature_level_max: int = 0
     """The feature levels that the version of this node can do."""
     compacted_bytes: int | None = None
     """While the state is being copied into a smaller file: how much is there already."""
@@ -402,7 +407,9 @@ class Cluster:
         )
         response = await self._failover.call(_ADD, request)
         member = Member.of(response.member)
-        return AddMemberResult(Header.of(response.header), member, response.invitation)
+        return AddMemberResult(
+            Header.of(response.header), member, response.invitation, tuple(response.serve_flags)
+        )
 
     async def update_member(
         self,

@@ -4,7 +4,7 @@ all of it takes longer than a command line may take."""
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, Self, TypeVar, overload
+from typing import Generic, TypeVar, overload
 
 OwnerT = TypeVar("OwnerT")
 MadeT = TypeVar("MadeT")
@@ -20,12 +20,12 @@ class lazily(Generic[OwnerT, MadeT]):  # noqa: N801 - a decorator, like `propert
         self.__doc__ = make.__doc__
 
     @overload
-    def __get__(self, owner: None, kind: type[OwnerT]) -> Self: ...
+    def __get__(self, owner: None, kind: type[OwnerT]) -> property: ...
     @overload
     def __get__(self, owner: OwnerT, kind: type[OwnerT]) -> MadeT: ...
-    def __get__(self, owner: OwnerT | None, kind: type[OwnerT]) -> MadeT | Self:
+    def __get__(self, owner: OwnerT | None, kind: type[OwnerT]) -> MadeT | property:
         # Once it is made, it is found in the instance before it is looked for here.
         if owner is None:
-            return self
+            return property(self._make)  # `create_autospec` then allows any use of the attribute
         made: MadeT = owner.__dict__.setdefault(self._make.__name__, self._make(owner))
         return made

@@ -41,7 +41,7 @@ class Listing(Generic[ItemT]):
     that is there all the time comes exactly once. Raises KvraftError.
     """
 
-    _read_page: Callable[[str], Awaitable[tuple[tuple[ItemT, ...], str]]]
+    read_page: Callable[[str], Awaitable[tuple[tuple[ItemT, ...], str]]]
     """From a page's token (empty: the first one) to its items and the token of the next one."""
 
     async def __aiter__(self) -> AsyncIterator[ItemT]:
@@ -53,7 +53,7 @@ class Listing(Generic[ItemT]):
         """Yields the items in the pages in which they come, none of them empty."""
         token = ""
         while True:
-            page, token = await self._read_page(token)
+            page, token = await self.read_page(token)
             if page:
                 yield page
             if not token:

@@ -149,9 +149,12 @@ def receive(settings: Settings, *, user_id: str, device_id: str, follow: bool, w
             )
         except ValueError as error:
             raise click.UsageError(f"{error}.") from None
-        for message in receiver:
-            _show(settings, message.delivery)
-            message.ack_soon()
+        with receiver:
+            # Named, so that `with` closes it: a signal during its finalizer would print a traceback.
+            messages = iter(receiver)
+            for message in messages:
+                _show(settings, message.delivery)
+                message.ack_soon()
 
 
 @msg.command(cls=Command)
@@ -246,7 +249,7 @@ def nack(
 def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
     """Show how the queue of a device stands.
 
-    next_seq - 1 = live + acked + expired + collapsed + dead + purged
+    next_seq - 1 = live + acked + expired + collapsed + dead + purged + skipped
 
     \b
     kvctl msg queue bob phone

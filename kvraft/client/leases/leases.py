@@ -58,7 +58,7 @@ CLOCK_MARGIN = 1e-3
 corrects by half of that at most.)"""
 
 # Goes on while the machine sleeps, as the nodes' clocks do; where there is none, the monotonic one.
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 
 @checked
@@ -86,6 +86,10 @@ class Leases:
         """Renews a lease once, to its full time to live. `hold` does it again and again."""
         request = lease_pb2.KeepAliveLeaseRequest(lease_id=lease_id)
         return _kept_alive(await self._failover.call(_KEEP_ALIVE, request))
+
+    async def try_keep_alive(self, lease_id: int, *, timeout_s: float) -> KeepAliveResult:
+        """Renews a lease in one attempt. If the endpoint fails, the next call uses another one."""
+        return _kept_alive(await _renew_once(self._failover, lease_id, timeout_s))
 
     async def revoke(self, lease_id: int) -> RevokeLeaseResult:
         """Ends a lease and deletes its keys. After OutcomeUnknown revoke again: LeaseNotFound then says that
@@ -135,13 +139,26 @@ class Leases:
         return HeldLease(self, self._failover, self._releases, ttl_s)
 
 
+async def _renew_once(
+    failover: Failover, lease_id: int, timeout_s: float
+) -> lease_pb2.KeepAliveLeaseResponse:
+    endpoint = failover.endpoint
+    try:
+        return await failover.attempt(
+            _KEEP_ALIVE, lease_pb2.KeepAliveLeaseRequest(lease_id=lease_id), timeout_s
+        )
+    except (Unavailable, DeadlineExceeded, OutcomeUnknown):
+        failover.leave(endpoint)
+        raise
+
+
 def _kept_alive(response: lease_pb2.KeepAliveLeaseResponse) -> KeepAliveResult:
     return KeepAliveResult(Header.of(response.header), response.ttl_ms / 1000)
 
 
 def elapsed_s() -> float:
     """Returns seconds that never go back, since an arbitrary moment."""
-    return time.clock_gettime(_CLOCK)
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
 def loss_of(lease_id: int) -> LeaseLost:
@@ -342,14 +359,10 @@ class HeldLease:
         all the same. Raises KvraftError."""
         sent_s = self._clock()
         endpoint = self._failover.endpoint
-        request = lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id)
         loop = asyncio.get_running_loop()
         leaving = loop.call_later(self._patience_s, self._failover.leave, endpoint)
         try:
-            await self._failover.attempt(_KEEP_ALIVE, request, self.ttl_s)
-        except (Unavailable, DeadlineExceeded, OutcomeUnknown):
-            self._failover.leave(endpoint)
-            raise
+            await _renew_once(self._failover, self._lease_id, self.ttl_s)
         finally:
             leaving.cancel()
         if not self._is_lost:  # what somebody was told stays so

@@ -15,7 +15,7 @@ def check_id(name: str, value: str, bytes_max: int) -> None:
     size_bytes = len(_encoded(name, value))
     if not 1 <= size_bytes <= bytes_max:
         raise ValueError(f"{name} has {size_bytes:,} bytes: give 1 to {bytes_max}")
-    if any(ord(letter) < 0x20 or 0x7F <= ord(letter) < 0xA0 for letter in value):
+    if any(ord(letter) < 0x20 or ord(letter) == 0x7F for letter in value):
         raise ValueError(f"{name} has a control character")
 
 

@@ -40,10 +40,12 @@ from kvraft.client.releases import Releases
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.sessions import Sessions
+from kvraft.client.wire.attempts import is_retried
+from kvraft.client.wire.batch_stream import SHARED_CALLS_MIN
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.client.wire.status import error_of_batch
+from kvraft.client.wire.status import error_of_batch, in_doubt
 from kvraft.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.v1 import common_pb2, message_pb2, pipeline_pb2
 
@@ -131,12 +133,16 @@ class Messages:
         and then nothing was sent."""
         for message in messages:
             message.to_request()
-        outcomes = await asyncio.gather(*map(self._send, messages), return_exceptions=True)
+        # Group messages may exceed the work budget of a batch, and a second batch would overtake the rest.
+        step = SHARED_CALLS_MIN if any(message.group for message in messages) else len(messages)
         found: list[SendResult | KvraftError] = []
-        for outcome in outcomes:
-            if not isinstance(outcome, SendResult | KvraftError):
-                raise outcome
-            found.append(outcome)
+        while part := messages[len(found) : len(found) + step]:
+            for outcome in await asyncio.gather(*map(self._send, part), return_exceptions=True):
+                if not isinstance(outcome, SendResult | KvraftError):
+                    raise outcome
+                if isinstance(outcome, KvraftError) and is_retried(outcome):
+                    step = len(messages)  # do not wait out the timeout once for every part
+                found.append(outcome)
         return found
 
     async def send_in_order(self, messages: Sequence[OutgoingMessage]) -> list[SendResult | KvraftError]:
@@ -149,8 +155,11 @@ class Messages:
         found: list[SendResult | KvraftError] = []
         while True:
             rest = requests[len(found) :]
-            batch = message_pb2.BatchSendMessagesRequest(requests=rest)
-            response = await self._failover.call(_BATCH, batch)
+            batch = message_pb2.BatchSendMessagesRequest(requests=rest, allow_partial=True)
+            try:
+                response = await self._failover.call(_BATCH, batch)
+            except KvraftError as error:
+                raise in_doubt(error, maybe_applied=bool(found)) from None
             for request, each in zip(rest, response.results, strict=True):
                 if each.error.reason == "TOO_MUCH_WORK" and found:
                     break  # as are those after it: they are the next batch
@@ -221,11 +230,15 @@ class Messages:
             device_id,
             session,
             self._releases,
-            window_messages=window_messages,
-            window_bytes=window_bytes,
+            window_messages=window_messages or WINDOW_MESSAGES,
+            window_bytes=window_bytes or WINDOW_BYTES,
             until_empty=until_empty,
         )
         return Receiver(reception)
+
+    async def close(self) -> None:
+        """Ends all receivers of this client. `Client.close` does so too."""
+        await self._stream.detach_all()
 
     async def pull(
         self,

@@ -62,6 +62,10 @@ class Attachable(Protocol):
         done."""
         ...
 
+    def interrupted(self) -> None:
+        """Notes that the stream's task was cancelled. Whoever still waits for it calls `resume`."""
+        ...
+
     def detached(self) -> None:
         """Notes that receiving has ended in good order."""
         ...
@@ -98,16 +102,21 @@ class ReceiveStream:
         self._devices[attachment_id] = device
         self._attach.append(attachment_id)
         self._wake.set()
-        if self._runner is None:
+        self.resume()
+        return attachment_id
+
+    def resume(self) -> None:
+        """Starts the stream's task, unless it is running or no device needs it."""
+        if self._runner is None and self._devices:
             self._runner = asyncio.create_task(self._run(), name="kvraft-receive")
             self._runner.add_done_callback(self._ran)
-        return attachment_id
 
     def say(self, attachment_id: int) -> None:
         """Notes that the device has something to say."""
         if attachment_id in self._devices:
             self._due[attachment_id] = None
             self._wake.set()
+            self.resume()
 
     def is_attached(self, attachment_id: int) -> bool:
         """Returns whether it has not ended."""
@@ -125,6 +134,10 @@ class ReceiveStream:
     async def close(self) -> None:
         """Ends every attachment: in good order, if the leader answers within the time of a call."""
         self._is_closing = True
+        await self.detach_all()
+
+    async def detach_all(self) -> None:
+        """Ends the current attachments as `close` does, but allows new ones."""
         runner, devices = self._runner, list(self._devices.values())
         closed = Unavailable("The client was closed while it received.", reason="CANCELLED")
         if devices:
@@ -137,12 +150,16 @@ class ReceiveStream:
             await asyncio.wait((runner,))
 
     def _ran(self, runner: asyncio.Task[None]) -> None:
-        """Notes that the task has ended. With devices left that is a bug, of which their receivers hear."""
+        """Notes that the task has ended. Devices that are left hear of its failure or cancellation."""
         if self._runner is runner:
             self._runner = None
         failure = None if runner.cancelled() else runner.exception()
         if failure is not None:
             self._fail_all(failure)
+        elif self._runner is None:
+            # Not restarted here: if the event loop is shutting down, nobody would end the new task.
+            for device in list(self._devices.values()):
+                device.interrupted()
 
     # --- the stream ---------------------------------------------------------------------------
 
@@ -164,6 +181,8 @@ class ReceiveStream:
                 )
             if listening.has_served:  # however long ago that was: it may have been at rest since
                 attempts.succeeded()
+            if (task := asyncio.current_task()) is not None and task.cancelling():
+                raise asyncio.CancelledError  # gRPC reported the cancellation as the end of its call
             attempts.failed(error)
 
     def _fail_all(self, error: BaseException) -> None:

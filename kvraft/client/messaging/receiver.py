@@ -80,8 +80,6 @@ class ReceivedMessage:
         """Says that the message could not be handled: it is handed out again, at once or after `delay_s` (at
         most 1 hour). The 20th failure of the oldest message makes it a dead letter, with the last `reason`
         (256 bytes). Raises ValueError, TypeError."""
-        check_number("delay_s", delay_s, 0, NACK_DELAY_S_MAX)
-        check_text("reason", reason, NACK_REASON_BYTES_MAX)
         self._reception.refuse(self.seq, delay_s, reason)
 
     def __repr__(self) -> str:
@@ -197,6 +195,18 @@ class Receiver:
         self._is_iterated = True
         return self._reception.messages()
 
+    async def acknowledge(self, seq: int) -> None:
+        """As `ReceivedMessage.ack`, by sequence number."""
+        await self._reception.acknowledge(seq)
+
+    def acknowledge_soon(self, seq: int) -> asyncio.Future[None] | None:
+        """As `ReceivedMessage.ack_soon`, by sequence number. Returns the pending confirmation, if any."""
+        return self._reception.acknowledge_soon(seq)
+
+    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
+        """As `ReceivedMessage.nack`, by sequence number."""
+        self._reception.refuse(seq, delay_s, reason)
+
 
 class Reception:
     """Receiving for one device: what the messages say of themselves, and what the stream brings."""
@@ -228,6 +238,7 @@ class Reception:
         self._epoch = 0
         self._attachment_id = 0
         self._device_revision = 0
+        self._ack_waiters = 0
         self._acks = _Acks()
         self._messages: deque[ReceivedMessage] = deque()
         self._ready = asyncio.Event()
@@ -250,6 +261,7 @@ class Reception:
                 if self._until_empty and self.queue_empty.is_set():
                     return
                 self._ready.clear()
+                self._stream.resume()
                 await self._ready.wait()
         finally:
             # Also if it is cancelled here: what was acknowledged is said, and no attachment stays behind.
@@ -281,7 +293,12 @@ class Reception:
         """Raises KvraftError."""
         waiter = self.acknowledge_soon(seq)
         if waiter is not None:
-            await asyncio.shield(waiter)
+            self._ack_waiters += 1
+            try:
+                self._stream.resume()
+                await asyncio.shield(waiter)
+            finally:
+                self._ack_waiters -= 1
 
     def acknowledge_soon(self, seq: int) -> asyncio.Future[None] | None:
         """Returns what tells when it is confirmed; None: it is, or there is nothing to confirm."""
@@ -299,6 +316,8 @@ class Reception:
         return acks.confirming.get(seq)
 
     def refuse(self, seq: int, delay_s: float, reason: str) -> None:
+        check_number("delay_s", delay_s, 0, NACK_DELAY_S_MAX)
+        check_text("reason", reason, NACK_REASON_BYTES_MAX)
         if seq in self._acks.handed:
             del self._acks.handed[seq]
             nack = message_pb2.Nack(seq=seq, reason=reason)
@@ -366,6 +385,11 @@ class Reception:
             self._detach = asyncio.get_running_loop().create_future()
             self._stream.say(self._attachment_id)
         return self._detach
+
+    def interrupted(self) -> None:
+        self._ready.set()
+        if self._detach is not None or self._ack_waiters:
+            self._stream.resume()
 
     def detached(self) -> None:
         if self._detach is not None and not self._detach.done():

@@ -113,7 +113,7 @@ class AcknowledgeResult:
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """How a queue stands: next_seq - 1 = live + acked + expired + collapsed + dead + purged."""
+    """How a queue stands: next_seq - 1 = live + acked + expired + collapsed + dead + purged + skipped."""
 
     user_id: str
     device_id: str
@@ -135,6 +135,8 @@ class Queue:
     """Dead letters that are there now."""
     attempts: int
     """How often the delivery of the oldest message has failed."""
+    skipped: int = 0
+    """Sequence numbers left out after a restore, or after the device was registered again."""
 
     @classmethod
     def of(cls, queue: message_pb2.Queue) -> Queue:
@@ -153,6 +155,7 @@ class Queue:
             queue.scheduled,
             queue.dead_letters,
             queue.attempts,
+            queue.skipped,
         )
 
 

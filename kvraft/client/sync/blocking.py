@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import sys
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from queue import SimpleQueue
@@ -112,8 +113,8 @@ class LoopThread:
 
     @property
     def alive(self) -> bool:
-        """Whether there is a thread: a fork does not copy it."""
-        return not self.is_stopped and not self._binding.is_gone
+        """Whether there is a thread: a fork does not copy it, and an exiting interpreter stops it."""
+        return not self.is_stopped and not self._binding.is_gone and not sys.is_finalizing()
 
     @property
     def is_this(self) -> bool:
@@ -131,7 +132,7 @@ class LoopThread:
         call = _Call(begin)
         try:
             self._waiting.add(call)  # before the next line: either it sees the end, or the end sees the call
-            if self.is_stopped or not self._soon(lambda: self._start(call)):
+            if not self.alive or not self._soon(lambda: self._start(call)):
                 raise ClientClosed
             return call.result()
         except KvraftError as error:
@@ -202,7 +203,7 @@ class Blocking(Generic[ServiceT]):
 def blocking(
     method: Callable[Concatenate[ServiceT, P], Coroutine[Any, Any, ResultT]],
 ) -> Callable[Concatenate[Blocking[ServiceT], P], ResultT]:
-    @functools.wraps(method)
+    @functools.wraps(method, updated=())  # without the mark of a coroutine function
     def call(self: Blocking[ServiceT], /, *args: P.args, **kwargs: P.kwargs) -> ResultT:
         return self._thread.run(lambda: method(self._service, *args, **kwargs))
 

@@ -40,9 +40,16 @@ class SyncClient:
         timeout_s: float = 5.0,
         register: bool = True,
         zone: str = "",
+        idempotency_keys: bool = False,
     ) -> None:
         self._client = Client(
-            endpoints, tls=tls, token=token, timeout_s=timeout_s, register=register, zone=zone
+            endpoints,
+            tls=tls,
+            token=token,
+            timeout_s=timeout_s,
+            register=register,
+            zone=zone,
+            idempotency_keys=idempotency_keys,
         )
         self._thread = LoopThread()
 

@@ -91,6 +91,7 @@ class SyncLeases(Blocking[Leases]):
 
     grant = blocking(Leases.grant)
     keep_alive = blocking(Leases.keep_alive)
+    try_keep_alive = blocking(Leases.try_keep_alive)
     revoke = blocking(Leases.revoke)
     get = blocking(Leases.get)
     list = blocking(Leases.list)

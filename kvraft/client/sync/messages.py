@@ -72,6 +72,22 @@ class SyncReceiver(Closing):
     def __iter__(self) -> Iterator[SyncReceivedMessage]:
         return self._opened(SyncIterator(self._thread, self._received()))
 
+    def acknowledge(self, seq: int) -> None:
+        """As `SyncReceivedMessage.ack`, by sequence number."""
+        self._thread.run(lambda: self._receiver.acknowledge(seq))
+
+    def acknowledge_soon(self, seq: int) -> None:
+        """As `SyncReceivedMessage.ack_soon`, by sequence number."""
+        self._thread.call(lambda: self._receiver.acknowledge_soon(seq))
+
+    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
+        """As `SyncReceivedMessage.nack`, by sequence number."""
+
+        async def refuse() -> None:
+            self._receiver.refuse(seq, delay_s, reason)
+
+        self._thread.run(refuse)
+
     async def _received(self) -> AsyncGenerator[tuple[SyncReceivedMessage], None]:
         empty = self._receiver.queue_empty
         watching = asyncio.ensure_future(empty.wait())
@@ -92,6 +108,7 @@ class SyncMessages(Blocking[Messages]):
     send = blocking(Messages.send)
     send_many = blocking(Messages.send_many)
     send_in_order = blocking(Messages.send_in_order)
+    close = blocking(Messages.close)
     pull = blocking(Messages.pull)
     acknowledge = blocking(Messages.acknowledge)
     queue = blocking(Messages.queue)

@@ -144,13 +144,13 @@ class AuditEntry:
     """The entry can be checked against a user id, but does not keep it. Empty: it is about no user."""
     note: str
     """Who asked and why, as they say."""
-    principal: str
+    principal: str = ""
     """Who asked; empty: rights did not count."""
-    subject: str
+    subject: str = ""
     """The role, principal, token or issuer that was changed."""
-    previous_sha256: bytes
+    previous_sha256: bytes = b""
     """Of the entry before this one; empty: it was the first."""
-    sha256: bytes
+    sha256: bytes = b""
     """Of this entry."""
 
     @classmethod

@@ -4,6 +4,7 @@ connections of devices, and with one lease all their sessions."""
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Sequence
 from datetime import UTC
 from functools import partial
@@ -40,6 +41,7 @@ from kvraft.v1 import session_pb2
 
 _SERVICE = "/kvraft.v1.SessionService/"
 _LIST_DEVICES = Method(_SERVICE + "ListDevices", session_pb2.ListDevicesResponse.FromString)
+_REVOKE = Method("/kvraft.v1.SessionService/RevokeSessions", session_pb2.RevokeSessionsResponse.FromString)
 _GET = Method(_SERVICE + "GetSession", session_pb2.GetSessionResponse.FromString)
 _LIST = Method(_SERVICE + "ListSessions", session_pb2.ListSessionsResponse.FromString)
 _PRESENCE = Method(_SERVICE + "GetPresence", session_pb2.GetPresenceResponse.FromString)
@@ -134,7 +136,10 @@ class Sessions:
         """Logs a user out everywhere, or one device: closes the sessions, and records the time up to which
         tokens are not accepted any more. Queues are kept."""
         request = session_pb2.RevokeSessionsRequest(user_id=user_id, device_id=device_id)
-        header, response = await write(self._pipeline, "revoke_sessions", request)
+        # Not batched: the node may hold the response for a second, which would delay other writes.
+        request.request_id.idempotency_key = os.urandom(16)
+        response = await self._failover.attempts().call(_REVOKE, request)
+        header = Header.of(response.header)
         return RevokeSessionsResult(header, response.closed_sessions, response.revoke_time.ToDatetime(UTC))
 
     async def get(

@@ -81,9 +81,10 @@ class BatchStream:
     """What the calls of a client share: see `pipeline`. Nobody waits for its tasks, but each call for its
     own end; whatever becomes of a task, the next call or look begins it anew."""
 
-    def __init__(self, failover: Failover, leader: Leader, *, registers: bool) -> None:
+    def __init__(self, failover: Failover, leader: Leader, *, registers: bool, keyed: bool = False) -> None:
         self._failover = failover
-        self._registers = registers
+        self._registers = registers and not keyed
+        self._keyed = keyed
         self._registration = Registration(failover, self._registered)
         self._leader = leader
         self.writes: deque[WriteCall] = deque()
@@ -169,7 +170,7 @@ class BatchStream:
         if maybe_applied:
             if isinstance(failure, OutcomeUnknown):
                 return failure
-            if failure is not None and not self._registers:
+            if failure is not None and not (self._registers or self._keyed):
                 return _in_doubt(failure, maybe_applied=True)
             return OutcomeUnknown(
                 f"{waited} It may have been applied: read before writing again.", reason="DEADLINE_EXCEEDED"
@@ -188,7 +189,7 @@ class BatchStream:
         if self.writes and self._is_due(self.writes, WriteBatch):
             if not self._registers:
                 if writes := self._take_writes():
-                    return self._begin(WriteBatch(self._next_tag, writes, None))
+                    return self._begin(WriteBatch(self._next_tag, writes, None, keyed=self._keyed))
             elif self._registration.client_id is None:
                 self._registration.register()
             elif writes := self._take_writes():
@@ -356,7 +357,8 @@ class BatchStream:
         call: grpc.aio.StreamStreamCall[Message, pipeline_pb2.PipelineResponse],
         endpoint: Endpoint,
     ) -> None:
-        async for response in call:
+        # Not `async for`: at shutdown, the event loop would try to close gRPC's generator while it runs.
+        while isinstance(response := await call.read(), pipeline_pb2.PipelineResponse):
             batch = self._under_way.get(response.tag)
             if batch is None:
                 pass  # nobody waits any more

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
@@ -119,12 +120,14 @@ class Batch(ABC):
 
 
 class WriteBatch(Batch):
-    """Commands under one number, or without one: then they are sent again only if they were certainly not
-    applied."""
+    """Commands under one number or idempotency key. With neither, they are sent again only if they were
+    certainly not applied."""
 
     writes = True
 
-    def __init__(self, tag: int, calls: Sequence[WriteCall], number: tuple[int, int] | None) -> None:
+    def __init__(
+        self, tag: int, calls: Sequence[WriteCall], number: tuple[int, int] | None, *, keyed: bool = False
+    ) -> None:
         super().__init__(tag)
         self.calls = calls
         self.number = number
@@ -133,12 +136,15 @@ class WriteBatch(Batch):
         self._request = pipeline_pb2.PipelineRequest(tag=tag)
         if number is not None:
             self._request.writes.request_id.client_id, self._request.writes.request_id.sequence = number
+        elif keyed:
+            self._request.writes.request_id.idempotency_key = os.urandom(16)
+        self._has_request_id = number is not None or keyed
         self._request.writes.commands.extend([call.command for call in calls])
         self._request.trace_parents.extend(_parents_of(calls))
 
     @property
     def ends_in_doubt(self) -> bool:
-        return self.number is None and self.maybe_applied
+        return not self._has_request_id and self.maybe_applied
 
     def lost(self) -> None:
         self._earlier_maybe_applied = self.maybe_applied

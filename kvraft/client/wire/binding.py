@@ -47,7 +47,8 @@ class _Process:
 
 
 PROCESS = _Process()
-os.register_at_fork(after_in_child=PROCESS.has_forked)
+if hasattr(os, "register_at_fork"):  # not on Windows
+    os.register_at_fork(after_in_child=PROCESS.has_forked)
 
 
 class Binding:

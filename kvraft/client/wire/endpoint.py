@@ -12,6 +12,7 @@ from typing import TypeVar
 import grpc
 from google.protobuf.message import Message
 
+from kvraft import text_files
 from kvraft.client.wire import tracing
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method, ResponseT, serialize
@@ -31,7 +32,9 @@ def parse_endpoints(given: str | Sequence[str], *, encrypted: bool = False) -> t
     if other in text:
         why = "certificates are given" if encrypted else "no authority of the nodes is given (tls, --ca-file)"
         raise ValueError(f"{text!r}: {other} does not fit: {why}")
-    endpoints = tuple(part.strip().removeprefix(scheme).removesuffix("/") for part in text.split(","))
+    endpoints = tuple(
+        part.strip().removeprefix(scheme).removesuffix("/") for part in text_files.split_list(text) or [""]
+    )
     for endpoint in endpoints:
         if is_local(endpoint):
             continue
@@ -68,7 +71,7 @@ class Endpoint:
     async def unary(self, method: Method[ResponseT], request: Message, timeout_s: float) -> ResponseT:
         """Raises AioRpcError, within `timeout_s` and a moment."""
         call = self._connected().unary_unary(method.path, serialize, method.parse)
-        headers, span = self._links.headers, tracing.begin(method.name)
+        headers, span = self._links.headers + method.headers, tracing.begin(method.name)
         if span is None:
             return await answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
         headers = (*headers, ("traceparent", span.parent))

@@ -27,7 +27,12 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import cluster_pb2, common_pb2, lease_pb2
 
 _GET_LEASE = Method("/kvraft.v1.LeaseService/GetLease", lease_pb2.GetLeaseResponse.FromString)
-_STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
+_STATUS = Method(
+    "/kvraft.v1.ClusterService/Status",
+    cluster_pb2.StatusResponse.FromString,
+    headers=(("kvraft-find-leader", "1"),),
+)
+"""Without this header, nodes do not disclose the leader's address to end users."""
 ASK_S = 1.0
 ELECTION_S = 2.0
 """How long an election may take until it is asked again."""

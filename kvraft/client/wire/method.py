@@ -21,6 +21,8 @@ class Method(Generic[ResponseT]):
     path: str
     """As in HTTP/2's `:path`: /package.Service/Method."""
     parse: Callable[[bytes], ResponseT]
+    headers: tuple[tuple[str, str], ...] = ()
+    """Metadata that each unary call sends."""
     changes_state: bool = field(init=False)
     """Whether an attempt without an answer may have been applied."""
     is_repeatable: bool = field(init=False)

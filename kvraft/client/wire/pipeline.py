@@ -32,9 +32,11 @@ class Pipeline:
 
     __slots__ = ("_binding", "_stream", "_timeout_s")
 
-    def __init__(self, failover: Failover, leader: Leader, *, registers: bool = True) -> None:
+    def __init__(
+        self, failover: Failover, leader: Leader, *, registers: bool = True, keyed: bool = False
+    ) -> None:
         self._binding = failover.binding
-        self._stream = BatchStream(failover, leader, registers=registers)
+        self._stream = BatchStream(failover, leader, registers=registers, keyed=keyed)
         self._timeout_s = failover.timeout_s
 
     def with_timeout(self, timeout_s: float) -> Pipeline:

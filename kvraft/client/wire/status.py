@@ -125,7 +125,9 @@ def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     if not maybe_applied or error.applied == "unknown":
         return error
     text = f"{error} But an earlier attempt may have been applied, or may still be."
-    if isinstance(error, RefusedError):  # perhaps because of that: who is removed is not there any more
+    if isinstance(
+        error, RefusedError | InternalError
+    ):  # perhaps because of that: who is removed is not there any more
         return type(error)(text, reason=error.reason, applied="unknown")
     if isinstance(error, Unavailable | DeadlineExceeded | ResourceExhausted):
         return OutcomeUnknown(text, reason=error.reason)
@@ -178,6 +180,8 @@ def _error(
     if known is not None and known.applied == "no" and known.advice and known.advice not in text:
         message += f" {known.advice[0].upper()}{known.advice[1:]}."
 
+    if applied == "unknown" and known is not None and known.applied == "no":
+        return OutcomeUnknown(message, reason=reason)  # a refusal that ended a stream with writes in flight
     if code is grpc.StatusCode.INVALID_ARGUMENT:
         return InvalidArgument(
             _with_violations(message, details.violations), reason=reason, violations=details.violations

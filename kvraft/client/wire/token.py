@@ -6,23 +6,25 @@ import contextlib
 import time
 from pathlib import Path
 
+from kvraft import text_files
 from kvraft.authorization import header_of
 
 Headers = tuple[tuple[str, str], ...]
 
 _LOOK_INTERVAL_S = 2.0
-"""How often the file is looked at, if there are calls."""
+"""How often the file is reread although it looks unchanged: modification times can be coarse."""
 
 
 class ShownToken:
     """A token, or the file that holds it and is read again, so that the next token needs no restart."""
 
-    __slots__ = ("_file", "_headers", "_next_look_s")
+    __slots__ = ("_file", "_headers", "_next_look_s", "_version")
 
     def __init__(self, token: str | Path) -> None:
         """Raises ValueError."""
         self._file = token if isinstance(token, Path) else None
         self._next_look_s = 0.0
+        self._version = (0, 0, 0)
         self._headers: Headers = () if isinstance(token, Path) else _headers_of(token)
         if self._file is not None:
             self._headers = _read(self._file)
@@ -30,17 +32,20 @@ class ShownToken:
     @property
     def headers(self) -> Headers:
         """What a call shows now. A file that cannot be read is passed over: perhaps it is half written."""
-        now_s = time.monotonic()
-        if self._file is not None and now_s >= self._next_look_s:
-            self._next_look_s = now_s + _LOOK_INTERVAL_S
-            with contextlib.suppress(ValueError):
-                self._headers = _read(self._file)
+        if self._file is not None:
+            with contextlib.suppress(OSError, ValueError):
+                # On every call: the previous token may expire right after it is replaced.
+                stat, now_s = self._file.stat(), time.monotonic()
+                version = (stat.st_ino, stat.st_mtime_ns, stat.st_size)
+                if version != self._version or now_s >= self._next_look_s:
+                    self._version, self._next_look_s = version, now_s + _LOOK_INTERVAL_S
+                    self._headers = _read(self._file)
         return self._headers
 
 
 def _read(file: Path) -> Headers:
     try:
-        return _headers_of(file.read_text().strip())
+        return _headers_of(text_files.decode(file.read_bytes(), str(file)).strip())
     except OSError as error:
         raise ValueError(f"{file}: the token cannot be read: {error.strerror}") from None
 

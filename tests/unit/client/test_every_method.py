@@ -19,6 +19,7 @@ import pytest
 
 from kvraft.client import Client, ClientClosed, ContactUpdate, OutgoingMessage, SyncClient
 from kvraft.client.arguments import hints_of
+from kvraft.client.coercions import MAY_BE_UNSET
 from kvraft.client.lazily import lazily
 from tests.fakes.kv_server import FakeServer, dead_endpoint
 
@@ -105,22 +106,22 @@ def right(hint: Any, name: str) -> Any:
     return hint(**needed_by(hint.__init__))
 
 
-def wrong(hint: Any) -> list[Any]:
+def wrong(hint: Any, *, may_be_unset: bool) -> list[Any]:
     """Values of other types than what is annotated so."""
     found: list[Any] = [object(), 1.5 + 2j, Ellipsis]
     parts = typing.get_args(hint)
-    if type(None) not in parts:
+    if type(None) not in parts and not may_be_unset:
         found.append(None)
     if hint is bytes:
         found += ["k", 1, ["k"]]
     if hint is str:
-        found += [b"k", 1, 1.5, True, ["k"]]
+        found += [1, 1.5, True, ["k"]]
     if hint is int:
         found += ["1", 1.5, True, b"1", [1]]
     if hint is float:
-        found += ["1", True, [1.0]]
+        found += ["1", [1.0]]
     if typing.get_origin(hint) is Sequence:
-        found += ["ab", b"ab", 5, {"a": 1}, [object()], [None]]
+        found += ["ab", b"ab", 5, [object()], [None]]
     return found
 
 
@@ -190,7 +191,8 @@ def test_there_are_many() -> None:
 @pytest.mark.parametrize(("method", "name", "hint"), arguments(ASYNC))
 def test_a_wrong_type_is_a_type_error_that_names_the_argument(method: Found, name: str, hint: Any) -> None:
     call = method.of(PLAIN)
-    for value in wrong(hint):
+    _, has_default = parameters_of(call)[name]
+    for value in wrong(hint, may_be_unset=has_default or f"{call.__qualname__}(): {name}" in MAY_BE_UNSET):
         with pytest.raises(TypeError, match=rf"{method.name}\(\): {name}\b"):
             call(**(required(call) | {name: value}))
 
@@ -201,7 +203,7 @@ def test_what_no_message_can_hold_is_a_value_error_of_the_call(method: Found, na
     values: dict[Any, list[Any]] = {
         str: ["half \ud83d"],
         int: [-1, 1 << 64],
-        float: [float("nan"), float("inf")],
+        float: [float("nan"), float("-inf" if name == "wait_s" else "inf")],
         Sequence[str]: [["\udc00"]],
         Sequence[int]: [[-1], [1 << 64]],
     }

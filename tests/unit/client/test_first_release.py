@@ -1,0 +1,73 @@
+"""Calls that programs written against the first release make."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from decimal import Decimal
+from typing import Any
+from unittest.mock import create_autospec
+
+import pytest
+
+from kvraft.client import Client, ContactUpdate, KeyRange, OutgoingMessage, SyncClient
+from kvraft.machine import machine
+from tests.unit.client.messaging.test_leaving import mail_for_bob
+
+
+def test_arguments_that_protobuf_accepts_are_accepted() -> None:
+    async def run() -> None:
+        client: Any
+        async with mail_for_bob() as (_, client):
+            await client.kv.put(b"k", b"v", lease_id=None)
+            assert (await client.kv.put(b"k", None, return_previous=1)).previous.value == b"v"
+            await client.contacts.update(b"bob", ContactUpdate(contact_id="zoë".encode(), favorite=1))
+            (contact,) = (await client.contacts.list("bob", page_token=None, page_size=None)).contacts
+            assert (contact.contact_id, contact.favorite) == ("zoë", True)
+            assert (await client.lease.grant(Decimal("2.5"))).lease.ttl_s == 2.5
+            assert len((await client.sessions.presence("bob", iter(["bob", b"ann"]))).presences) == 2
+            assert (await client.messages.pull("bob", "phone", wait_s=float("inf"))).deliveries
+            receiver = client.messages.receive(b"bob", b"phone", window_messages=0, until_empty=1)
+            async for message in receiver:
+                await receiver.acknowledge(message.seq)
+            assert (await client.messages.queue("bob", "phone")).queue.acked == 2
+
+    asyncio.run(run())
+
+
+def test_ambiguous_arguments_are_still_refused() -> None:
+    client: Any = Client("h:1")
+    with pytest.raises(TypeError):
+        KeyRange.prefix(None)  # type: ignore[arg-type]
+    with pytest.raises(TypeError):
+        client.kv.compare_and_set(b"k", value=None, expected_revision=1)
+    with pytest.raises(TypeError):
+        ContactUpdate(contact_id="ann", favorite="false")
+    with pytest.raises(ValueError, match="no text"):
+        client.contacts.list(b"\xff")
+
+
+def test_autospec_sees_coroutine_functions() -> None:
+    kv = Client("h:1").kv
+    assert inspect.iscoroutinefunction(kv.put)
+    mock = create_autospec(type(kv), instance=True)
+    asyncio.run(mock.put(b"k", b"v"))
+    mock.put.assert_awaited_once_with(b"k", b"v")
+    asyncio.run(create_autospec(Client, instance=True).close())
+    create_autospec(SyncClient, instance=True).kv.put.assert_not_called()
+    with SyncClient("h:1") as blocking:
+        assert not inspect.iscoroutinefunction(blocking.kv.put)
+
+
+def test_send_many_keeps_its_order_beyond_the_work_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "LIST_WORK_MAX", 1_000)
+
+    async def run() -> list[Any]:
+        async with mail_for_bob() as (_, client):
+            await client.groups.create("hikers", owner_id="bob")
+            messages = [OutgoingMessage(sender_id="bob", group="hikers") for _ in range(520)]
+            return await client.with_timeout(20).messages.send_many(messages)
+
+    revisions = [sent.header.revision for sent in asyncio.run(run())]
+    assert revisions == sorted(set(revisions))
+    assert len(revisions) == 520
