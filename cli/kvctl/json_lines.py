@@ -78,13 +78,14 @@ class Fields:
     def __init__(self, values: dict[str, Any], known: Collection[str]) -> None:
         self._values: dict[str, Any] = {}
         self.unknown: list[str] = []
+        self.nulls: list[str] = []
         for written, value in values.items():
-            if value is None:
-                continue
             name = written if written in known else written.strip().lower()
-            if name not in known:
+            if value is None:
+                self.nulls.append(name)
+            elif name not in known:
                 self.unknown.append(written)
-            elif self._values.setdefault(name, value) != value:
+            elif self._values.setdefault(name, value) is not value and self._values[name] != value:
                 raise BadLineError(f"`{name}` occurs twice with different values")
 
     @classmethod

@@ -182,6 +182,8 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
             (json.dumps(line(1, time=time)), "`time`")
             for time in (True, "2024", "01/02/2024", 202404030513, "20240403051332", "2024-04-03+02:00")
         ),
+        (json.dumps(line(1, text=None)), "no `text`"),
+        (json.dumps(line(1, time=float("nan"))), "`time` is not a string or a number"),
         ("[]", "no JSON object"),
         ("{}", "needs `to` or `group`"),
         ('{"to":"b","group":"g"}', "not both"),

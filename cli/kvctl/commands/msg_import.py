@@ -14,7 +14,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.importing import Counts, Importer, Plan, Policy, StoppedError
 from kvctl.json_lines import STDIN, open_lines
-from kvctl.output import print_note, show
+from kvctl.output import print_note, show, warn
 from kvctl.parameters import Seconds
 from kvctl.progress import polled_bar, position_in, size_of
 from kvctl.settings import Command, Settings, pass_settings
@@ -75,6 +75,8 @@ def import_(
         patience_s=patience,
     )
     counts = run_async(_import(settings, plan, file, from_start=from_start))
+    if not counts.done:
+        warn("the input is empty")
     before = [f"{counts.resumed:,} lines were done before"] if counts.resumed else []
     show(
         settings,
