@@ -4,9 +4,13 @@ come back by themselves, to another one."""
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+COLLECT_AFTER_STREAMS = 1_000
+COLLECT_DELAY_S = 10.0
 
 
 class OpenStreams:
@@ -18,6 +22,9 @@ class OpenStreams:
         self._ends: set[asyncio.Future[None]] = set()
         self._none_left = asyncio.Event()
         self.is_stopping = False
+        self._closed = 0
+        """Since the last garbage collection."""
+        self._collection: asyncio.TimerHandle | None = None
 
     @contextmanager
     def open(self, kind: str) -> Iterator[asyncio.Future[None]]:
@@ -34,6 +41,15 @@ class OpenStreams:
             self.counts[kind] -= 1
             if not self._ends:
                 self._none_left.set()
+            self._closed += 1
+            if self._collection is None and self._closed >= max(COLLECT_AFTER_STREAMS, len(self._ends) // 2):
+                self._collection = end.get_loop().call_later(COLLECT_DELAY_S, self._collect)
+
+    def _collect(self) -> None:
+        """A closed gRPC stream leaves about 30 KiB in reference cycles, in generations that the gateway
+        almost never collects (`kvraft.heap`). Pause and interval both grow with the open streams."""
+        self._closed, self._collection = 0, None
+        gc.collect()
 
     def end_present(self) -> None:
         """Ends those that are open."""

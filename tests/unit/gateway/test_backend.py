@@ -8,11 +8,12 @@ from contextlib import ExitStack
 import pytest
 
 from kvraft.client.errors import Unauthenticated
-from kvraft.gateway import backend
+from kvraft.gateway import backend, pool
 from kvraft.gateway.backend import Backend
 from kvraft.limits import REQUEST_BYTES_MAX, VALUE_BYTES_MAX
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import kv_pb2, message_pb2, session_pb2
 from tests.fakes.one_node import one_node
+from tests.unit.gateway.test_batch_calls import serving, until
 
 
 def test_only_tokens_need_encrypted_links_to_other_machines() -> None:
@@ -21,6 +22,9 @@ def test_only_tokens_need_encrypted_links_to_other_machines() -> None:
         await callers.caller("")
         with pytest.raises(Unauthenticated, match="encrypted links only"):
             await callers.caller("t0ken")
+        await callers.close()
+        callers = Backend("10.0.0.1:7001", None, 1.0, insecure=True)  # connects only on the first call
+        assert ("authorization", "Bearer t0ken") in callers.headers("t0ken")
         await callers.close()
 
     asyncio.run(story())
@@ -45,6 +49,50 @@ def test_the_caller_who_was_idle_longest_goes_and_nobody_who_is_busy(monkeypatch
             for name in ("ann", "bob", "cid", "dan"):
                 busy.enter_context((await callers.caller(name, "Get")).waiting())
         await callers.close()
+
+    asyncio.run(story())
+
+
+def test_idle_end_users_are_evicted_and_streaming_ones_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backend, "CALLERS_MAX", 2)
+
+    async def story() -> None:
+        callers = Backend("127.0.0.1:1", None, 1.0)
+        ann = await callers.caller("a.n.n")
+        with ann.waiting():
+            for number in range(10):
+                await callers.caller(f"a.b.{number}")
+            assert callers.callers == 4, "anonymous, ann and the two most recent"
+            assert await callers.caller("a.n.n") is ann
+        await callers.close()
+
+    asyncio.run(story())
+
+
+def test_calls_of_distinct_tokens_fill_connections_and_free_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pool, "CALLS_PER_CONNECTION", 4)
+    register = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["RegisterDevice"]
+    pull = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["PullMessages"]
+    device = {"user_id": "bob", "device_id": "phone"}
+
+    async def story() -> None:
+        async with serving() as served:
+            callers, share = Backend(served.address, None, 20.0), served.calls.under_way
+            users = [await callers.caller(f"a.b.{number}") for number in range(10)]
+            await users[0].call(register, session_pb2.RegisterDeviceRequest(**device))
+            rounds = []
+            for _ in range(2):
+                await until(lambda: share.taken == 0)
+                request = message_pb2.PullMessagesRequest(**device, wait={"seconds": 50})
+                polls = [asyncio.create_task(user.call(pull, request)) for user in users]
+                await until(lambda: share.taken == len(users))
+                rounds.append(dict(share._held))
+                for poll in polls:
+                    poll.cancel()
+                await asyncio.wait(polls)
+            assert sorted(rounds[0].values()) == [2, 4, 4]
+            assert rounds[1] == rounds[0]
+            await callers.close()
 
     asyncio.run(story())
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
 import pytest
 
 from kvraft.client import InvalidArgument
+from kvraft.gateway import open_streams
 from kvraft.gateway.backend import Backend, Caller
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.streams import Events, changes
@@ -36,6 +39,23 @@ def test_who_goes_before_the_first_event_leaves_nothing_behind() -> None:
         await asyncio.wait((beginning,))
         assert beginning.cancelled()
         assert is_closed.is_set()
+
+    asyncio.run(story())
+
+
+def test_cycles_of_closed_streams_are_collected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(open_streams, "COLLECT_DELAY_S", 0)
+
+    async def story() -> None:
+        streams, is_freed, cycle = OpenStreams(), asyncio.Event(), asyncio.Event()
+        cycle.itself = cycle
+        weakref.finalize(cycle, is_freed.set)
+        gc.collect(1)  # moves it to the oldest generation
+        del cycle
+        for _ in range(open_streams.COLLECT_AFTER_STREAMS):
+            with streams.open("sockets"):
+                pass
+        await asyncio.wait_for(is_freed.wait(), 60)
 
     asyncio.run(story())
 
