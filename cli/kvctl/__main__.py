@@ -18,10 +18,13 @@ def main() -> NoReturn:
     """Runs the command line of the process."""
     streams.prepare()
     with signals.raised():
-        code = _run()
-    streams.flush()
-    # Nothing is held any more: what the interpreter would take apart one by one, the kernel does at once.
-    os._exit(code)
+        try:
+            code = _run()
+            streams.flush()
+        except KeyboardInterrupt as interrupt:  # a second signal, while the first is being handled
+            code = 128 + signals.signal_of(interrupt)
+        # Nothing is held any more: what the interpreter would take apart one by one, the kernel does at once.
+        os._exit(code)
 
 
 def _run() -> int:

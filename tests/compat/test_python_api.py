@@ -18,11 +18,7 @@ INTERNAL = {
             for each in ("RangeStream", "SessionWatch", "StateCheck", "UserExport", "Watch")
         ),
         *(f"Receiver.{each}" for each in ("attach", "detached", "fail", "take", "take_commands")),
-        *(f"Receiver.{each}" for each in ("acknowledge", "acknowledge_soon", "refuse")),
         "Header.at",
-        "Leases.try_keep_alive",
-        "Listing.read_page",
-        "Messages.close",
         "StateCheck.request",
         "UserExport.request",
     }
