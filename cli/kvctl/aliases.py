@@ -41,7 +41,6 @@ HINTS: dict[Words, str] = {
     ("compaction",): _BY_ITSELF,
     ("defrag",): "kvctl compact ID",
     ("role", "grant-permission"): "kvctl role set NAME GRANT...",
-    ("user", "audit"): "kvctl audit list",
     ("user", "add"): "kvctl device add USER DEVICE; who calls is a principal: kvctl principal set",
     ("user", "list"): "kvctl msg queues; who calls is a principal: kvctl principal list",
     # redis-cli

@@ -76,6 +76,7 @@ class _Batch:
 @pass_settings
 def import_(
     settings: Settings,
+    /,
     *,
     file: str,
     from_line: int,

@@ -70,7 +70,8 @@ class _Servers:
 
     def __init__(self, settings: dict[str, Any], stack: ExitStack) -> None:
         def connect(address: Address) -> Any:
-            pool = ConnectionPool(**settings | {"host": address[0], "port": address[1]})
+            own: dict[str, Any] = {**settings, "host": address[0], "port": address[1]}
+            pool = ConnectionPool(**own)
             return stack.enter_context(closing(Redis.from_pool(pool)))
 
         self._host = settings.get("host", "localhost")
