@@ -13,7 +13,7 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families
 from kvraft.client import NotFound
 from kvraft.ops.metrics import METRICS
 from kvraft.ports import free_ports
-from tests.cluster.harness import Cluster
+from tests.cluster.harness import Cluster, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -77,5 +77,32 @@ def test_a_running_node_takes_what_may_change(tmp_path: Path) -> None:
                 await client.kv.put(b"a", b"")
             (line, *_) = (line for line in cluster.log(1).splitlines() if "slow call" in line)
             assert "committed_ms=" in line
+
+    asyncio.run(story())
+
+
+@pytest.mark.nightly
+def test_a_restarted_follower_is_ready_only_when_caught_up(tmp_path: Path) -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+
+    async def is_ready() -> bool:
+        try:
+            return bool(await asyncio.to_thread(get, address, "/readyz"))
+        except OSError:  # connection refused, or 503
+            return False
+
+    async def story() -> None:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
+            follower = (await cluster.followers())[0]
+            await cluster.kill(follower)
+            for _ in range(100):
+                await asyncio.gather(*(client.kv.put(b"chat/%d" % n, bytes(1_000)) for n in range(500)))
+            revision = (await client.kv.put(b"chat/last", b"")).header.revision
+            cluster.own_flags[follower] = [f"--ops-address={address}"]
+            cluster.start(follower)
+            await eventually(is_ready, "the follower is ready")
+            families = text_string_to_metric_families(await asyncio.to_thread(get, address, "/metrics"))
+            (sample,) = next(each.samples for each in families if each.name == "kvraft_revision")
+            assert sample.value >= revision
 
     asyncio.run(story())

@@ -124,7 +124,9 @@ def test_a_bad_renewal_on_all_nodes_is_rejected_and_elections_still_work(cluster
         async with Client(cluster.endpoints, tls=cluster.tls, timeout_s=PATIENCE_S) as client:
 
             async def alarms_are(count: int) -> bool:
-                return sum("clientAuth" in each.message for each in await client.cluster.alarms()) == count
+                return [each.kind for each in await client.cluster.alarms()].count(
+                    "tls-misconfigured"
+                ) == count
 
             await eventually(partial(alarms_are, 3), "every node reports the rejected renewal")
             await client.cluster.transfer_leadership()

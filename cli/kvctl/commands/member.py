@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 import click
@@ -111,12 +112,11 @@ def add(
     """
     with connect(settings) as client:
         added = client.cluster.add_member(client_address, peer_address, labels=labels, standby=standby)
-    show(
-        settings,
-        added,
-        f"kvraft serve --data-dir DIRECTORY --join {added.invitation}",
-        notes=[f"node {added.member.id} has a place; start it with an empty data directory of its own:"],
-    )
+    command = ["kvraft", "serve", "--data-dir", "DIRECTORY", *added.serve_flags, "--join", added.invitation]
+    has_tls = any("tls-" in flag for flag in added.serve_flags)
+    needs = "an empty data directory and certificates" if has_tls else "an empty data directory"
+    note = f"node {added.member.id} has a place; start it with {needs} of its own:"
+    show(settings, added, shlex.join(command), notes=[note])
 
 
 @member.command(cls=Command)

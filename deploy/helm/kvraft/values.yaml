@@ -64,6 +64,7 @@ restore:
 gateway:
   replicas: 0
   origins: [] # allowed CORS origins, such as https://chat.example.org
+  # For 10,000 streams: 80 MiB, plus 60 KiB per SSE stream or 80 KiB per WebSocket, plus buffered request bodies.
   resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 1Gi}}
   podAnnotations: {}
 

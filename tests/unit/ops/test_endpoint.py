@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import urllib.error
 import urllib.request
+from contextlib import closing
 from typing import Any, cast
 
 import pytest
@@ -49,5 +50,19 @@ def test_a_node_that_hangs_is_seen_to_hang(monkeypatch: pytest.MonkeyPatch) -> N
                     pass
         finally:
             ops.close()
+
+    asyncio.run(node())
+
+
+@pytest.mark.parametrize("has_ipv6", [True, False])
+def test_the_ipv6_wildcard_serves_ipv4(monkeypatch: pytest.MonkeyPatch, has_ipv6: bool) -> None:
+    if not has_ipv6:
+        monkeypatch.setattr("socket.has_dualstack_ipv6", lambda: False)
+    (port,) = free_ports(1)
+
+    async def node() -> None:
+        with closing(OpsEndpoint(f"[::]:{port}")):
+            assert ask(port, "/livez")[0] == 200
+            assert ask(port, "/debug/stacks")[0] == 200
 
     asyncio.run(node())
