@@ -9,6 +9,7 @@ from __future__ import annotations
 import numbers
 import types
 from collections.abc import Iterable, Sequence
+from enum import EnumType
 from typing import Any, SupportsFloat, get_args, get_origin
 
 _ZERO: dict[Any, object] = {bytes: b"", str: "", int: 0, bool: False, Sequence: ()}
@@ -36,11 +37,10 @@ def coerce(value: object, annotation: Any, where: str, *, is_optional: bool) -> 
 
 
 def _converted(value: Any, annotation: Any) -> object:
-    from kvraft.client.users.keep import Keep  # services are imported on first use
-
     origin, parts = get_origin(annotation), get_args(annotation)
     if origin is types.UnionType:
-        kinds = [part for part in parts if part not in (types.NoneType, Keep)]
+        # Besides None and sentinels such as KEEP.
+        kinds = [part for part in parts if part is not types.NoneType and not isinstance(part, EnumType)]
         return _converted(value, kinds[0]) if len(kinds) == 1 else value
     if origin is Sequence and isinstance(value, Iterable) and not isinstance(value, str | bytes | bytearray):
         return [_converted(each, parts[0]) for each in value]

@@ -25,3 +25,10 @@ def test_one_revision(served: Served, arguments: list[str]) -> None:
         answer = json.loads(served.run("-o", "json", *arguments).stdout)
         assert answer["header"]["revision"] == before + 1
         assert client.kv.get(b"there").header.revision == before + 1
+
+
+def test_a_write_whose_response_is_lost_is_retried_and_applied_once(served: Served) -> None:
+    node = served.node.node
+    before, node.lost_answers = node.revision, 1
+    assert served.run("cas", "new", "--expect", "0", "v").exit_code == 0
+    assert (node.lost_answers, node.revision) == (0, before + 1)

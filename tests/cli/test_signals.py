@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -111,3 +112,17 @@ def test_a_watch_ends_quietly(served: Served, kind: str, signum: int) -> None:
             process.send_signal(signum)
             assert process.communicate(timeout=30) == ("", "")
             assert process.returncode == 128 + signum
+
+
+def test_a_signal_during_a_finalizer_is_not_lost() -> None:
+    class Finalized:
+        def __del__(self) -> None:
+            signal.raise_signal(signal.SIGTERM)
+
+    def work() -> None:
+        Finalized()
+        for _ in range(300):
+            time.sleep(0.1)
+
+    with pytest.raises(signals.Interrupted), signals.raised():
+        work()

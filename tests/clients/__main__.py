@@ -13,6 +13,7 @@ from kvraft.testing import LocalCluster
 from tests.clients import scripts
 from tests.clients.driver import Driver
 from tests.clients.languages import LANGUAGES
+from tests.clients.secured import secured_cluster
 
 FAULTS = 20
 
@@ -29,16 +30,15 @@ def main(names: Sequence[str]) -> int:
         print(__doc__, f"{', '.join(unknown)}: not one of {', '.join(LANGUAGES)}", sep="\n", file=sys.stderr)
         return 2
     faults = random.choices((signal.SIGKILL, signal.SIGSTOP), weights=(3, 1), k=FAULTS)
-    with LocalCluster() as cluster, LocalCluster(nodes=1, secure=True) as secure_cluster:
-        for language in [LANGUAGES[name] for name in names] or LANGUAGES.values():
-            if language.missing:
-                print(f"SKIPPED {language.missing}")
-                continue
-            language.make()
+    for language in [LANGUAGES[name] for name in names] or LANGUAGES.values():
+        if language.missing:
+            print(f"SKIPPED {language.missing}")
+            continue
+        language.make()
+        with secured_cluster() as cluster:  # a new one: the same messages would be duplicates
             for script in (scripts.outlives(faults), *scripts.SCRIPTS):
-                is_secure = script is scripts.has_its_rights_and_no_more
                 started = time.monotonic()
-                asyncio.run(play(language.run, script, secure_cluster if is_secure else cluster))
+                asyncio.run(play(language.run, script, cluster))
                 print(f"{time.monotonic() - started:6.1f} s  {language.name} {script.__name__}", flush=True)
     return 0
 

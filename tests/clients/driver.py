@@ -20,10 +20,11 @@ What goes on for a while has an `event` each time before, until it fails or is s
 
 | `do` | with | answers | events |
 |---|---|---|---|
-| `connect` | `endpoints`, `timeout_s`; perhaps `ca_file`, `cert_file`, `key_file`, `token` | | |
+| `connect` | `endpoints`, `timeout_s`; perhaps `ca_file`, `cert_file`, `key_file`, `token[_file]` | | |
 | `put` | `key`, `value`; perhaps `lease_id` | `revision` | |
 | `get` | `key` | `value`, `version`; nothing if there is none | |
 | `register` | `user_id`, `device_id` | | |
+| `revoke` | `user_id` | | |
 | `send` | `sender_id`, `user_id`, `message_id`, `text` | `revision`, `duplicate` | |
 | `receive` | `user_id`, `device_id` | | each message: `seq`, `message_id`, `text` |
 | `ack` | `of` (the `id` of a `receive`), `seq` | when it is confirmed | |

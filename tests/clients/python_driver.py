@@ -76,6 +76,7 @@ class PythonDriver:
         cert_file: str | None = None,
         key_file: str | None = None,
         token: str | None = None,
+        token_file: str | None = None,
     ) -> None:
         await self._client.close()
         self._endpoints = endpoints
@@ -84,7 +85,9 @@ class PythonDriver:
             cert_file=Path(cert_file) if cert_file else None,
             key_file=Path(key_file) if key_file else None,
         )
-        self._client = Client(endpoints, timeout_s=timeout_s, tls=tls or None, token=token)
+        self._client = Client(
+            endpoints, timeout_s=timeout_s, tls=tls or None, token=Path(token_file) if token_file else token
+        )
 
     async def put(self, key: str, value: str, lease_id: int = 0) -> dict[str, Any]:
         written = await self._client.kv.put(key.encode(), value.encode(), lease_id=lease_id)
@@ -96,6 +99,9 @@ class PythonDriver:
 
     async def register(self, user_id: str, device_id: str) -> None:
         await self._client.sessions.register_device(user_id, device_id)
+
+    async def revoke(self, user_id: str) -> None:
+        await self._client.sessions.revoke(user_id)
 
     async def send(self, sender_id: str, user_id: str, message_id: str, text: str) -> dict[str, Any]:
         sent = await self._client.messages.send(sender_id, to=user_id, text=text, message_id=message_id)

@@ -19,15 +19,13 @@ from itertools import count
 
 import pytest
 
-from kvraft.client import Access, Client, Grant, KeyRange
 from kvraft.demo.tally import tally
 from kvraft.testing import LocalCluster
 from tests.clients.driver import Driver, Refused
 from tests.clients.lossy_link import LossyLink
+from tests.clients.secured import admin, connect
+from tests.fakes.kv_server import dead_endpoint
 
-PATIENCE_S = 60.0
-TIMEOUT_S = 8.0
-"""Of a call. A leader that hangs costs half of it."""
 TTL_S = 8.0
 """Of leases: longer than a change of the leader takes on a busy machine, and shorter than the script."""
 SENDERS = 8
@@ -54,7 +52,7 @@ def outlives(faults: Sequence[signal.Signals]) -> Script:
 
 async def live(driver: Driver, cluster: LocalCluster, faults: Sequence[signal.Signals]) -> None:
     """All has to go on before a fault is mended; but watches, which a leader that hangs still holds."""
-    await driver.do("connect", endpoints=cluster.endpoints, timeout_s=TIMEOUT_S)
+    await connect(driver, cluster)
     done, over = Progress(), asyncio.Event()
     async with asyncio.TaskGroup() as parts:
         for part in (messages, counter, watched, lease, lock):
@@ -70,12 +68,12 @@ async def live(driver: Driver, cluster: LocalCluster, faults: Sequence[signal.Si
             await asyncio.to_thread(cluster.kill, leader)
             await goes_on(done, "messages", "counter", "watched")
             await asyncio.to_thread(cluster.start, leader)
-            await serves(cluster.endpoint(leader))  # else the next fault would leave no majority
+            await serves(cluster, cluster.endpoint(leader))  # else the next fault would leave no majority
         await goes_on(done, "messages", "counter", "watched")
         over.set()
 
 
-async def serves(address: str) -> None:
+async def serves(cluster: LocalCluster, address: str) -> None:
     """Waits until a node that begins is there, and knows what the others know."""
     host, _, port = address.rpartition(":")
     while True:
@@ -84,7 +82,7 @@ async def serves(address: str) -> None:
             writer.close()
             break
         await asyncio.sleep(0.02)
-    async with Client(address, timeout_s=PATIENCE_S) as client:
+    async with admin(cluster, address) as client:
         await client.kv.get(b"any")
 
 
@@ -136,26 +134,26 @@ async def messages(driver: Driver, done: Progress, over: asyncio.Event) -> None:
 
 async def counter(driver: Driver, done: Progress, over: asyncio.Event) -> None:
     """A key has as many versions as puts were answered."""
-    before = (await driver.do("get", key="counter")).get("version", 0)
+    before = (await driver.do("get", key="chat/counter")).get("version", 0)
 
     async def write() -> None:
         while not over.is_set():
-            await driver.do("put", key="counter", value="x")
+            await driver.do("put", key="chat/counter", value="x")
             done["counter"] += 1
             await asyncio.sleep(PAUSE_S)
 
     async with asyncio.TaskGroup() as writers:
         for _ in range(COUNTERS):
             writers.create_task(write())
-    versions = (await driver.do("get", key="counter"))["version"] - before
+    versions = (await driver.do("get", key="chat/counter"))["version"] - before
     assert versions == done["counter"], f"{done['counter']} puts were answered, and {versions} applied"
 
 
 async def watched(driver: Driver, done: Progress, over: asyncio.Event) -> None:
     """Every change comes once, in order."""
-    first = await driver.do("put", key="watched/0", value="")
-    watching = driver.begin("watch", prefix="watched/", start_revision=first["revision"])
-    expected = [(first["revision"], ["watched/0"])]
+    first = await driver.do("put", key="chat/watched/0", value="")
+    watching = driver.begin("watch", prefix="chat/watched/", start_revision=first["revision"])
+    expected = [(first["revision"], ["chat/watched/0"])]
     found = []
     for number in count(1):
         event = await watching.event()
@@ -163,7 +161,7 @@ async def watched(driver: Driver, done: Progress, over: asyncio.Event) -> None:
         done["watched"] += 1
         if over.is_set():
             break
-        key = f"watched/{number}"
+        key = f"chat/watched/{number}"
         written = await driver.do("put", key=key, value=str(number))
         expected.append((written["revision"], [key]))
     await watching.stop()
@@ -174,11 +172,11 @@ async def lease(driver: Driver, _: Progress, over: asyncio.Event) -> None:
     """What is attached to a lease is there as long as it is held, and no longer."""
     holding = driver.begin("hold", ttl_s=TTL_S)
     held = await holding.event()
-    await driver.do("put", key="online", value="yes", lease_id=held["lease_id"])
+    await driver.do("put", key="chat/online", value="yes", lease_id=held["lease_id"])
     await over.wait()
-    assert (await driver.do("get", key="online"))["value"] == "yes"
+    assert (await driver.do("get", key="chat/online"))["value"] == "yes"
     await holding.stop()
-    while await driver.do("get", key="online"):
+    while await driver.do("get", key="chat/online"):
         pass  # the lease ends behind the back of who gives it up
 
 
@@ -204,7 +202,7 @@ async def repeats_what_was_not_answered(driver: Driver, cluster: LocalCluster) -
     """A write that was applied, and whose answer is lost, is sent again and applied no second time."""
     leader = await asyncio.to_thread(cluster.leader)
     async with LossyLink(cluster.endpoint(leader)) as link:
-        await driver.do("connect", endpoints=link.address, timeout_s=TIMEOUT_S)
+        await connect(driver, cluster, endpoints=link.address)
         done, over = Progress(), asyncio.Event()
         async with asyncio.TaskGroup() as parts:
             parts.create_task(counter(driver, done, over))
@@ -216,7 +214,7 @@ async def repeats_what_was_not_answered(driver: Driver, cluster: LocalCluster) -
 
 async def is_taken_over(driver: Driver, cluster: LocalCluster) -> None:
     """The newest session of a device has it. What was not acknowledged comes there, and nothing else."""
-    await driver.do("connect", endpoints=cluster.endpoints, timeout_s=TIMEOUT_S)
+    await connect(driver, cluster)
     await driver.do("register", user_id="eve", device_id="laptop")
     for number in range(3):
         await driver.do("send", sender_id="ann", user_id="eve", message_id=f"m{number}", text="hi")
@@ -243,59 +241,47 @@ async def refused(ending: Awaitable[object], reason: str, applied: str) -> None:
 
 async def says_whether_it_was_applied(driver: Driver, cluster: LocalCluster) -> None:
     """`no` where that is certain, and `unknown` where it is not."""
-    await driver.do("connect", endpoints=cluster.endpoints, timeout_s=1)
-    await refused(driver.do("put", key="a", value="", lease_id=1), "LEASE_NOT_FOUND", "no")
-    await refused(driver.do("put", key="a" * 481, value=""), "INVALID_ARGUMENT", "no")
-    await driver.do("put", key="a", value="before")
+    await connect(driver, cluster, timeout_s=4)
+    await refused(driver.do("put", key="chat/a", value="", lease_id=1), "LEASE_NOT_FOUND", "no")
+    await refused(driver.do("put", key="chat/" + "a" * 481, value=""), "INVALID_ARGUMENT", "no")
+    await driver.do("put", key="chat/a", value="before")
     leader = await asyncio.to_thread(cluster.leader)
     followers = [each for each in cluster.node_ids if each != leader]
     for each in followers:
         cluster.pause(each)
     try:
         with pytest.raises(Refused) as failed:
-            await driver.do("put", key="a", value="after")
+            await driver.do("put", key="chat/a", value="after")
         assert failed.value.applied == "unknown", failed.value
     finally:
         for each in followers:
             cluster.resume(each)
     # Nobody is there: nothing can have been applied.
-    await driver.do("connect", endpoints="127.0.0.1:1", timeout_s=1)
+    await driver.do("connect", endpoints=dead_endpoint(), timeout_s=1)
     with pytest.raises(Refused) as failed:
-        await driver.do("put", key="a", value="nowhere")
+        await driver.do("put", key="chat/a", value="nowhere")
     assert failed.value.applied == "no", failed.value
 
 
 async def has_its_rights_and_no_more(driver: Driver, cluster: LocalCluster) -> None:
     """Who calls is said by a token, on links that are encrypted. The cluster is secure, and asks."""
-    assert cluster.tls is not None
-    files = {name: str(getattr(cluster.tls, name)) for name in ("ca_file", "cert_file", "key_file")}
-    there = {"endpoints": cluster.endpoints, "timeout_s": 2}
-    async with Client(cluster.endpoints, tls=cluster.tls, timeout_s=PATIENCE_S) as operator:
-        await operator.auth.update_role("chat", [Grant(Access.WRITE, KeyRange.prefix(b"chat/"))])
-        await operator.auth.update_principal("chat", ["chat"])
-        await operator.auth.update_principal("root", ["admin"])
-        root, chat = [await operator.auth.create_token(name) for name in ("root", "chat")]
-        await operator.auth.enable()
-    await driver.do("connect", **there, **files, token=chat.token)
-    await until_asked(driver)
+    await connect(driver, cluster)
     await driver.do("put", key="chat/1", value="hello")
     assert (await driver.do("get", key="chat/1"))["value"] == "hello"
     await refused(driver.do("put", key="other", value=""), "FORBIDDEN", "no")
-    await driver.do("connect", **there, **files, token=chat.token[:-1] + "x")
+    await connect(driver, cluster, token=cluster.service_token + "x")
     await refused(driver.do("put", key="chat/1", value=""), "CREDENTIALS_INVALID", "no")
-    await driver.do("connect", **there, **files)
+    await connect(driver, cluster, token=None)
     await refused(driver.do("put", key="chat/1", value=""), "CREDENTIALS_MISSING", "no")
-    await driver.do("connect", **there)  # in plaintext: no node answers
+    await driver.do("connect", timeout_s=2, endpoints=cluster.endpoints)  # in plaintext: no node answers
     with pytest.raises(Refused) as failed:
         await driver.do("put", key="chat/1", value="")
     assert failed.value.applied == "no", failed.value
-    async with Client(cluster.endpoints, tls=cluster.tls, token=root.token, timeout_s=PATIENCE_S) as operator:
-        await operator.auth.disable()
 
 
 async def keeps_its_word(driver: Driver, cluster: LocalCluster) -> None:
     """What was told to be not applied is never done, also not for the sake of others in its batch."""
-    await driver.do("connect", endpoints=cluster.endpoints, timeout_s=2)
+    await connect(driver, cluster, timeout_s=2)
     said: dict[str, str] = {}
     told, over = Progress(), asyncio.Event()
 
@@ -311,7 +297,7 @@ async def keeps_its_word(driver: Driver, cluster: LocalCluster) -> None:
         for number in count():
             if over.is_set():
                 return
-            puts.create_task(put(f"word {number}"))
+            puts.create_task(put(f"chat/word {number}"))
             await asyncio.sleep(PAUSE_S / 3)
 
     async with asyncio.TaskGroup() as puts:
@@ -324,16 +310,9 @@ async def keeps_its_word(driver: Driver, cluster: LocalCluster) -> None:
         before = told["yes"]
         await until(lambda: told["yes"] >= before + PROGRESS)
         over.set()
-    await driver.do("connect", endpoints=cluster.endpoints, timeout_s=TIMEOUT_S)
+    await connect(driver, cluster)
     refused = [key for key, word in said.items() if word == "no"]
     assert [key for key in refused if await driver.do("get", key=key)] == []
-
-
-async def until_asked(driver: Driver) -> None:
-    """Waits until rights count, as they do within a second."""
-    with suppress(Refused):
-        while True:
-            await driver.do("get", key="other")
 
 
 SCRIPTS = (

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
 
 import pytest
 
 from kvraft.testing import LocalCluster
-from tests.clients import scripts
+from tests.clients import receivers, scripts, stream_ends
 from tests.clients.driver import Driver
 from tests.clients.languages import LANGUAGES, Language
+from tests.clients.secured import secured_cluster
 
 pytestmark = pytest.mark.slow
 
@@ -38,20 +40,14 @@ def language(request: pytest.FixtureRequest) -> Language:
 @pytest.fixture(scope="module")
 def cluster(language: Language) -> Iterator[LocalCluster]:
     """One for each language: the scripts send the same messages, which a second time would be duplicates."""
-    with LocalCluster() as cluster:
+    with secured_cluster() as cluster:
         yield cluster
 
 
-@pytest.fixture(scope="module")
-def secure_cluster() -> Iterator[LocalCluster]:
-    with LocalCluster(nodes=1, secure=True) as cluster:
-        yield cluster
-
-
-def play(language: Language, script: scripts.Script, cluster: LocalCluster) -> None:
+def play(language: Language, script: Callable[..., Awaitable[None]], *arguments: object) -> None:
     async def play() -> None:
         async with asyncio.timeout(PATIENCE_S), Driver(language.run) as driver:
-            await script(driver, cluster)
+            await script(driver, *arguments)
 
     asyncio.run(play())
 
@@ -76,5 +72,22 @@ def test_what_was_told_to_be_not_applied_is_not(language: Language, cluster: Loc
     play(language, scripts.keeps_its_word, cluster)
 
 
-def test_a_library_has_its_rights_and_no_more(language: Language, secure_cluster: LocalCluster) -> None:
-    play(language, scripts.has_its_rights_and_no_more, secure_cluster)
+def test_a_library_has_its_rights_and_no_more(language: Language, cluster: LocalCluster) -> None:
+    play(language, scripts.has_its_rights_and_no_more, cluster)
+
+
+@pytest.mark.parametrize("route", receivers.ROUTES)
+def test_an_end_user_follows_the_leader(language: Language, cluster: LocalCluster, route: str) -> None:
+    play(language, receivers.follows_the_leader, cluster, route)
+
+
+def test_a_receiver_outlives_its_token(language: Language, cluster: LocalCluster, tmp_path: Path) -> None:
+    play(language, receivers.outlives_its_token, cluster, tmp_path)
+
+
+def test_a_client_receives_after_a_restore(language: Language, tmp_path: Path) -> None:
+    play(language, receivers.receives_after_a_restore, tmp_path)
+
+
+def test_writes_in_flight_at_the_end_of_a_stream_are_unknown(language: Language) -> None:
+    play(language, stream_ends.writes_in_flight_are_unknown)

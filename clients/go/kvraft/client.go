@@ -21,11 +21,14 @@ package kvraft
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
@@ -66,6 +69,7 @@ type Client struct {
 
 // New returns a client. It connects with the first call.
 func New(config Config) (*Client, error) {
+	config.Endpoints = withoutBlanks(config.Endpoints)
 	if len(config.Endpoints) == 0 {
 		return nil, errors.New("kvraft: Config.Endpoints is empty")
 	}
@@ -93,6 +97,16 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
+// withoutBlanks trims endpoints and drops empty ones, such as a trailing comma leaves.
+func withoutBlanks(endpoints []string) (found []string) {
+	for _, each := range endpoints {
+		if each = strings.TrimSpace(each); each != "" {
+			found = append(found, each)
+		}
+	}
+	return found
+}
+
 // Close ends the calls under way and disconnects. Release leases and locks before.
 func (c *Client) Close() {
 	c.inboxes.close()
@@ -110,6 +124,12 @@ func (c *Client) Invoke(
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.nodes.timeout)
 		defer cancel()
+	}
+	if revoke, ok := request.(*kvraftv1.RevokeSessionsRequest); ok && revoke != nil && !isNumbered(revoke) {
+		// Not batched: the node may hold the response for a second, which would delay other writes.
+		revoke = proto.CloneOf(revoke)
+		revoke.RequestId = &kvraftv1.RequestId{IdempotencyKey: []byte(rand.Text())}
+		request = revoke
 	}
 	if together := newCall(request, reply); together != nil {
 		return c.pipeline.do(ctx, together)

@@ -46,7 +46,8 @@ type Error struct {
 	// RetryAfter is how long the cluster wants to be left alone; 0 if it does not say.
 	RetryAfter time.Duration
 
-	cause error
+	cause    error
+	isUnread bool // the node refused a stream before reading any of it
 }
 
 // Error returns the whole story.
@@ -78,6 +79,7 @@ func failed(err error, address string, sent bool) *Error {
 			if detail.Domain == "kvraft" {
 				found.Reason = Reason(detail.Reason)
 				found.MaybeApplied = detail.Metadata["applied"] != "no"
+				_, found.isUnread = detail.Metadata["unread"]
 			}
 		case *errdetails.RetryInfo:
 			found.RetryAfter = detail.RetryDelay.AsDuration()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
@@ -123,7 +125,7 @@ func (n *nodes) forget(leader *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.leader == leader {
-		n.leader = nil
+		n.leader, n.term = nil, 0 // terms start again after a restore
 	}
 }
 
@@ -163,20 +165,28 @@ func (n *nodes) follow() bool {
 }
 
 // ask has a node say who leads, and notes it. It returns nil if the node does not know or does not answer.
-func (n *nodes) ask(ctx context.Context, at *node) *node {
-	status := at.status(ctx)
+func (n *nodes) ask(ctx context.Context, at *node) (*node, *Error) {
+	status, err := at.status(ctx)
 	if status == nil {
-		return nil
+		return nil, err
 	}
-	address := at.address
+	return n.leaderOf(status, at), nil
+}
+
+// leaderOf notes and returns the leader that a status names; nil if the status is outdated or has no address.
+func (n *nodes) leaderOf(status *kvraftv1.StatusResponse, at *node) *node {
+	address := ""
 	for _, member := range status.Members {
-		if member.Id == status.Header.LeaderId && member.Id != status.Header.MemberId {
+		if member.Id == status.Header.LeaderId {
 			address = member.ClientAddress
 		}
 	}
+	if status.Header.LeaderId == status.Header.MemberId {
+		address = at.address
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if status.Header.Term < n.term {
+	if address == "" || status.Header.Term < n.term {
 		return nil
 	}
 	leader := n.others[address]
@@ -197,14 +207,19 @@ func (n *nodes) ask(ctx context.Context, at *node) *node {
 }
 
 // status returns what a node knows of a cluster that has a leader; nil: nothing, or not in time.
-func (at *node) status(ctx context.Context) *kvraftv1.StatusResponse {
+func (at *node) status(ctx context.Context) (*kvraftv1.StatusResponse, *Error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+	// Without this header, nodes do not disclose the leader's address to end users.
+	ctx = metadata.AppendToOutgoingContext(ctx, "kvraft-find-leader", "1")
 	status, err := kvraftv1.NewClusterServiceClient(at.conn).Status(ctx, &kvraftv1.StatusRequest{})
-	if err != nil || status.Header.LeaderId == 0 {
-		return nil
+	if err != nil {
+		return nil, broken(err, at.address)
 	}
-	return status
+	if status.GetHeader().GetLeaderId() == 0 {
+		return nil, nil
+	}
+	return status, nil
 }
 
 // find returns the leader, for what only it does. While there is none it waits for an election.
@@ -217,19 +232,37 @@ func (n *nodes) find(ctx context.Context) (*node, *Error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
 	defer cancel()
+	var rejection atomic.Pointer[Error] // not final yet: a lagging node may not know a new token
 	leader = n.first(func(each *node) *node {
-		// A linearizable read is answered when somebody leads. The status alone would name a leader that
-		// died.
-		_, err := kvraftv1.NewKvServiceClient(each.conn).Get(ctx, &kvraftv1.GetRequest{Key: []byte{0}})
-		if err != nil {
-			return nil
+		found, err := n.probe(ctx, each)
+		if err != nil && (err.Code == codes.Unauthenticated || err.Code == codes.ResourceExhausted) {
+			rejection.Store(err)
 		}
-		return n.ask(ctx, each)
+		return found
 	})
-	if leader == nil {
-		return nil, &Error{Reason: NoLeader, Code: codes.Unavailable, Message: "no endpoint tells who leads"}
+	if leader != nil {
+		return leader, nil
 	}
-	return leader, nil
+	if err := rejection.Load(); err != nil {
+		return nil, err
+	}
+	return nil, &Error{Reason: NoLeader, Code: codes.Unavailable, Message: "no endpoint tells who leads"}
+}
+
+// probe returns the leader according to one node, once an election in progress is over.
+func (n *nodes) probe(ctx context.Context, at *node) (*node, *Error) {
+	// A node holds a linearizable read until a leader is elected. GetLease is the one that needs no permission.
+	_, read := kvraftv1.NewLeaseServiceClient(at.conn).GetLease(ctx, &kvraftv1.GetLeaseRequest{LeaseId: 1})
+	if read != nil {
+		if err := broken(read, at.address); err.repeats() {
+			return nil, err
+		}
+	}
+	found, err := n.ask(ctx, at)
+	if err != nil && err.Code == codes.PermissionDenied {
+		return at, nil // only a gateway's policy forbids Status, and a gateway routes to the leader itself
+	}
+	return found, err
 }
 
 // isSuperseded tells whether another node follows the leader of a later term than this one, which may hang.
@@ -238,7 +271,7 @@ func (n *nodes) isSuperseded(ctx context.Context, leader *node) bool {
 	term := n.term
 	n.mu.Unlock()
 	return nil != n.first(func(each *node) *node {
-		if status := each.status(ctx); each != leader && status != nil && status.Header.Term > term {
+		if status, _ := each.status(ctx); each != leader && status != nil && status.Header.Term > term {
 			return each
 		}
 		return nil

@@ -158,13 +158,15 @@ func (p *pipeline) stream(at *node) (hasServed bool) {
 	p.silence = time.AfterFunc(time.Hour, leave)
 	defer p.silence.Stop()
 	p.mu.Unlock()
+	var failure *Error
 	var receiver sync.WaitGroup
 	receiver.Go(func() {
 		defer leave()
 		for {
 			response, err := stream.Recv()
 			if err != nil {
-				p.note(failed(err, at.address, true))
+				failure = failed(err, at.address, true)
+				p.note(failure)
 				return
 			}
 			hasServed = hasServed || response.Error == nil
@@ -175,7 +177,27 @@ func (p *pipeline) stream(at *node) (hasServed bool) {
 	})
 	p.send(ctx, stream)
 	receiver.Wait()
+	if failure != nil {
+		p.settle(failure)
+	}
 	return hasServed
+}
+
+// settle handles the status that ended a stream. Whatever it says, writes in flight may have been applied,
+// unless the node read nothing.
+func (p *pipeline) settle(failure *Error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if failure.isUnread {
+		for _, each := range p.batches.underWay {
+			each.isOpen = false
+		}
+	}
+	if failure.Code == codes.Unauthenticated || failure.Code == codes.PermissionDenied {
+		unsent := *failure
+		unsent.MaybeApplied = false
+		p.batches.failAll(&unsent)
+	}
 }
 
 // note keeps what went wrong, for callers whose time is up.

@@ -17,7 +17,7 @@ import (
 // signs the nodes' certificates and, if certFile is not empty, the certificate that the client shows.
 func TLSFiles(caFile, certFile, keyFile string) func() (*tls.Config, error) {
 	return func() (*tls.Config, error) {
-		authority, err := os.ReadFile(caFile)
+		authority, err := readText(caFile)
 		if err != nil {
 			return nil, err
 		}
@@ -26,7 +26,7 @@ func TLSFiles(caFile, certFile, keyFile string) func() (*tls.Config, error) {
 			return nil, fmt.Errorf("kvraft: %s has no certificate", caFile)
 		}
 		if certFile != "" {
-			certificate, err := tls.LoadX509KeyPair(certFile, keyFile)
+			certificate, err := readKeyPair(certFile, keyFile)
 			if err != nil {
 				return nil, err
 			}
@@ -36,11 +36,29 @@ func TLSFiles(caFile, certFile, keyFile string) func() (*tls.Config, error) {
 	}
 }
 
+func readKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	certificate, err := readText(certFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := readText(keyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(certificate, key)
+}
+
+// readText returns a file without UTF-8 byte order marks; concatenated PEM files may have several.
+func readText(path string) ([]byte, error) {
+	text, err := os.ReadFile(path)
+	return bytes.ReplaceAll(text, []byte("\uFEFF"), nil), err
+}
+
 // TokenFile returns a Config.Token that reads its file anew for each call that travels by itself, and for
 // each stream.
 func TokenFile(path string) func(context.Context) (string, error) {
 	return func(context.Context) (string, error) {
-		token, err := os.ReadFile(path)
+		token, err := readText(path)
 		return string(bytes.TrimSpace(token)), err
 	}
 }

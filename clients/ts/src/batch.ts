@@ -1,18 +1,33 @@
 import { create } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
-import type { Call } from "./calls.js";
-import type { RequestId } from "./gen/kvraft/v1/common_pb.js";
+import type { Part } from "./calls.js";
+import type { KvraftError } from "./errors.js";
+import type { RequestId, ResponseHeader } from "./gen/kvraft/v1/common_pb.js";
 import {
   type PipelineError,
   type PipelineRequest,
   PipelineRequestSchema,
   type ReadBatch,
   ReadBatchSchema,
+  type ReadResult,
   type WriteBatch,
   WriteBatchSchema,
+  type WriteResult,
 } from "./gen/kvraft/v1/pipeline_pb.js";
 
 export type Kind = "writes" | "reads";
+
+/** A call that travels with others, and who waits for it. */
+export interface Call {
+  readonly part: Part;
+  readonly sizeBytes: number;
+  /** In which it is under way. */
+  batch: Batch | undefined;
+  /** Nobody waits any more. */
+  isGone: boolean;
+  answer(header: ResponseHeader, result: WriteResult | ReadResult): void;
+  fail(error: KvraftError): void;
+}
 
 /** Calls that travel together. */
 export class Batch {

@@ -8,8 +8,6 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
-import type { Batch } from "./batch.js";
-import type { KvraftError } from "./errors.js";
 import { type Consistency, type ResponseHeader, ResponseHeaderSchema } from "./gen/kvraft/v1/common_pb.js";
 import { GetRequestSchema, type KeyValue } from "./gen/kvraft/v1/kv_pb.js";
 import { type ReadResult, WriteCommandSchema, type WriteResult } from "./gen/kvraft/v1/pipeline_pb.js";
@@ -18,18 +16,6 @@ import { isEphemeral, isNumbered } from "./invoke.js";
 
 /** What a call is in a pipeline: a command, as it is sent, or a key to read. */
 export type Part = { command: Uint8Array } | { key: Uint8Array; consistency: Consistency };
-
-/** A call that travels with others, and who waits for it. */
-export interface Call {
-  readonly part: Part;
-  readonly sizeBytes: number;
-  /** In which it is under way. */
-  batch: Batch | undefined;
-  /** Nobody waits any more. */
-  isGone: boolean;
-  answer(header: ResponseHeader, result: WriteResult | ReadResult): void;
-  fail(error: KvraftError): void;
-}
 
 /** In which fields of a WriteCommand a request travels, the innermost first, by the name of its type. */
 const PLACES = new Map<string, number[]>(

@@ -15,14 +15,15 @@ import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
 import { MessageService } from "./gen/kvraft/v1/message_pb.js";
 import { PrekeyService } from "./gen/kvraft/v1/prekey_pb.js";
 import { SessionService } from "./gen/kvraft/v1/session_pb.js";
+import type { Device } from "./inbox.js";
 import { Inboxes } from "./inboxes.js";
-import { invoke, type Limits } from "./invoke.js";
+import { invoke, type Limits, withOwnKey } from "./invoke.js";
 import { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import type { Access } from "./node.js";
 import { Nodes } from "./nodes.js";
 import { Pipeline } from "./pipeline.js";
-import { type Device, receive } from "./receive.js";
+import { receive } from "./receive.js";
 import type { ReceivedMessage } from "./received_message.js";
 import { type Revision, type WatchKeys, watch } from "./watch.js";
 
@@ -47,7 +48,7 @@ export class Client {
   readonly #inboxes: Inboxes;
   readonly #transport: Transport = {
     unary: async (method, signal, timeoutMs, headers, input) => {
-      const request = create(method.input, input);
+      const request = withOwnKey(create(method.input, input));
       const part = headers ? undefined : partOf(method.input, request);
       const message = await (part
         ? this.#pipeline.do(method, part, { signal, timeoutMs })
@@ -76,7 +77,8 @@ export class Client {
   readonly sessions: Stub<typeof SessionService> = createClient(SessionService, this.#transport);
 
   /** It connects with the first call. Throws TypeError if this can be no client. */
-  constructor({ endpoints, timeoutMs = 5_000, ...access }: Config) {
+  constructor({ endpoints: given, timeoutMs = 5_000, ...access }: Config) {
+    const endpoints = given.map((each) => each.trim()).filter(Boolean);
     if (!endpoints.length) throw new TypeError("endpoints is empty");
     const wrong = endpoints.find((each) => !/^(unix:\/.+|(\[[\da-f:.]+\]|[^:/]+):\d+)$/i.test(each));
     if (wrong !== undefined) throw new TypeError(`${wrong} is not an endpoint: write host:port, or unix:/path`);

@@ -87,6 +87,13 @@ export function failed(error: unknown, address: string): KvraftError {
   return new KvraftError("CONNECTION_LOST", message, { code, cause, maybeApplied: true });
 }
 
+/** Whether a node refused a stream before reading any of it. */
+export function isUnread(error: unknown): boolean {
+  return ConnectError.from(error)
+    .findDetails(ErrorInfoSchema)
+    .some((each) => each.domain === "kvraft" && "unread" in each.metadata);
+}
+
 /** Returns the error that a stream tells of one of the things it carries. */
 export function told(
   said: { code: number; reason: string; message: string },

@@ -10,14 +10,31 @@ import {
   ReceiveCommandSchema,
   type ReceiveEvent,
 } from "./gen/kvraft/v1/message_pb.js";
-import type { Inboxes } from "./inboxes.js";
-import type { Device } from "./receive.js";
 import { ReceivedMessage, type Verdict } from "./received_message.js";
 import { Change, sleep } from "./waiting.js";
 
 /** With so many waiting, messages that are stored nowhere are dropped. */
 const EPHEMERAL_MAX = 1_000;
 const DETACH_MS = 5_000;
+
+/** One whose messages are received. */
+export interface Device {
+  userId: string;
+  deviceId: string;
+  /**
+   * Of the device's session, which somebody else keeps: a gateway has one lease for the sessions of all its users. Without
+   * it `receive` opens a session, and closes it at the end.
+   */
+  epoch?: bigint | undefined;
+  /** How many messages may be handed out without being acknowledged, 1 to 256; 100. */
+  windowMessages?: number | undefined;
+}
+
+/** The stream that an inbox is attached to. */
+interface InboxStream {
+  say(inbox: Inbox): void;
+  remove(inbox: Inbox): void;
+}
 
 /**
  * What is known of the messages of one device that is attached. The node delivers a message again to every new attachment
@@ -39,7 +56,7 @@ export class Inbox {
   #error: KvraftError | undefined;
 
   constructor(
-    private readonly all: Inboxes,
+    private readonly all: InboxStream,
     readonly id: bigint,
     private readonly device: Device & { epoch: bigint },
   ) {}

@@ -9,10 +9,9 @@ import {
   type ReceiveMessagesRequest,
   ReceiveMessagesRequestSchema,
 } from "./gen/kvraft/v1/message_pb.js";
-import { Inbox } from "./inbox.js";
+import { type Device, Inbox } from "./inbox.js";
 import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
-import type { Device } from "./receive.js";
 import { anyOf, Change } from "./waiting.js";
 
 /** Of a frame. */

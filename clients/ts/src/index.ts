@@ -8,9 +8,9 @@
 
 export { Client, type Config } from "./client.js";
 export { KvraftError, type Reason } from "./errors.js";
+export type { Device } from "./inbox.js";
 export type { Lease } from "./lease.js";
 export type { TlsFiles } from "./link.js";
 export type { Lock } from "./lock.js";
-export type { Device } from "./receive.js";
 export type { ReceivedMessage } from "./received_message.js";
 export type { Revision, WatchKeys } from "./watch.js";

@@ -1,8 +1,12 @@
-import { type DescMessage, type DescMethodUnary, isMessage, type MessageShape } from "@bufbuild/protobuf";
+import { randomBytes } from "node:crypto";
+
+import { create, type DescMessage, type DescMethodUnary, isMessage, type MessageShape } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel as Level } from "@bufbuild/protobuf/wkt";
 
 import { failed, KvraftError, late } from "./errors.js";
+import { RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
 import { SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
+import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
 import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
 
@@ -44,6 +48,12 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
     await pause(signal, until);
   }
   throw late(signal, last, maybeApplied);
+}
+
+/** Keeps RevokeSessions out of batches by giving it an idempotency key: the node may hold its response for a second. */
+export function withOwnKey<R extends object>(request: R): R {
+  if (!isMessage(request, RevokeSessionsRequestSchema) || isNumbered(request)) return request;
+  return { ...request, requestId: create(RequestIdSchema, { idempotencyKey: randomBytes(16) }) };
 }
 
 /** Whether the caller has given the request a number or a key of its own. */

@@ -1,9 +1,13 @@
-import { createClient } from "@connectrpc/connect";
-import type { Client } from "./client.js";
+import { createClient, type Client as Stub } from "@connectrpc/connect";
 import { failed, KvraftError } from "./errors.js";
 import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
 import type { Limits } from "./invoke.js";
 import type { Nodes } from "./nodes.js";
+
+/** The part of a client that this module uses. */
+interface LeaseClient {
+  readonly leases: Stub<typeof LeaseService>;
+}
 
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
@@ -23,7 +27,7 @@ export class Lease {
   private constructor(
     /** What requests take as `leaseId`. */
     readonly id: bigint,
-    private readonly client: Client,
+    private readonly client: LeaseClient,
     private readonly nodes: Nodes,
     private readonly ttlMs: number,
     /** When the last renewal that was answered left. */
@@ -34,7 +38,7 @@ export class Lease {
   }
 
   /** @internal */
-  static async hold(client: Client, nodes: Nodes, ttlMs: number, { signal, timeoutMs }: Limits): Promise<Lease> {
+  static async hold(client: LeaseClient, nodes: Nodes, ttlMs: number, { signal, timeoutMs }: Limits): Promise<Lease> {
     const sent = now();
     const { lease } = await client.leases.grantLease({ ttlMs: BigInt(ttlMs) }, { signal, timeoutMs });
     return new Lease(lease!.leaseId, client, nodes, ttlMs, sent);

@@ -1,8 +1,18 @@
-import type { Client } from "./client.js";
+import type { Client as Stub } from "@connectrpc/connect";
 import { KvraftError } from "./errors.js";
+import type { KvService } from "./gen/kvraft/v1/kv_pb.js";
 import { EventKind, type KeyValue } from "./gen/kvraft/v1/kv_pb.js";
+import type { Limits } from "./invoke.js";
 import type { Lease } from "./lease.js";
 import { anyOf } from "./waiting.js";
+import type { Revision, WatchKeys } from "./watch.js";
+
+/** The part of a client that this module uses. */
+interface LockClient {
+  readonly kv: Stub<typeof KvService>;
+  hold(ttlMs: number, options: Limits): Promise<Lease>;
+  watch(keys: WatchKeys, options: { signal: AbortSignal }): AsyncIterable<Revision>;
+}
 
 const PLACES_PER_PAGE = 1_000;
 
@@ -24,7 +34,7 @@ export class Lock {
   ) {}
 
   /** @internal */
-  static async take(client: Client, name: string, ttlMs: number, signal?: AbortSignal): Promise<Lock> {
+  static async take(client: LockClient, name: string, ttlMs: number, signal?: AbortSignal): Promise<Lock> {
     const encoded = Buffer.from(name);
     if (!encoded.length || encoded.length > 400 || encoded.includes(0)) {
       throw new TypeError("the name of a lock is 1 to 400 bytes without a zero byte");
@@ -56,7 +66,7 @@ export class Lock {
 }
 
 /** Waits until a place in the queue is the first. */
-async function untilFirst(client: Client, prefix: Uint8Array, token: bigint, signal: AbortSignal): Promise<void> {
+async function untilFirst(client: LockClient, prefix: Uint8Array, token: bigint, signal: AbortSignal): Promise<void> {
   for (;;) {
     const { before, revision } = await placeBefore(client, prefix, token, signal);
     if (!before) return;
@@ -73,7 +83,7 @@ async function untilFirst(client: Client, prefix: Uint8Array, token: bigint, sig
 
 /** Returns the place right before one, if there is any, and the revision at which it was there. */
 async function placeBefore(
-  client: Client,
+  client: LockClient,
   prefix: Uint8Array,
   token: bigint,
   signal: AbortSignal,

@@ -42,7 +42,10 @@ export class Node {
           ? []
           : [
               (next) => async (request) => {
-                request.header.set("authorization", `Bearer ${typeof token === "string" ? token : await token()}`);
+                request.header.set(
+                  "authorization",
+                  `Bearer ${(typeof token === "string" ? token : await token()).trim()}`,
+                );
                 return next(request);
               },
             ],

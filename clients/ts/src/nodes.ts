@@ -1,7 +1,8 @@
-import { Code } from "@connectrpc/connect";
+import { Code, createClient } from "@connectrpc/connect";
 
-import { KvraftError } from "./errors.js";
+import { failed, KvraftError } from "./errors.js";
 import type { ResponseHeader } from "./gen/kvraft/v1/common_pb.js";
+import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
 import { type Access, Node } from "./node.js";
 import { anyOf, sleep } from "./waiting.js";
 
@@ -9,6 +10,8 @@ const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 1_000;
 const ASK_MS = 1_000;
 const ELECTION_MS = 2_000;
+/** Without this header, nodes do not disclose the leader's address to end users. */
+const FIND_LEADER = { "kvraft-find-leader": "1" };
 
 /** The nodes that a client was given. One is used for as long as it works: the leader, if it is among them. */
 export class Nodes {
@@ -49,6 +52,7 @@ export class Nodes {
   forget(leader: Node): void {
     if (this.#leader === leader) {
       this.#leader = undefined;
+      this.#term = 0n; // terms start again after a restore
       this.#heard = 0n;
     }
   }
@@ -62,9 +66,11 @@ export class Nodes {
       this.#leader = at;
       this.#term = header.term;
     } else if (this.given.length > 1) {
-      void this.#ask(at).then((found) => {
-        if (!found) this.#heard = 0n; // so that the next answer asks again
-      });
+      void this.#ask(at)
+        .catch(() => undefined)
+        .then((found) => {
+          if (!found) this.#heard = 0n; // so that the next answer asks again
+        });
     }
   }
 
@@ -82,14 +88,17 @@ export class Nodes {
 
   /** Has a node say who leads, and notes it. */
   async #ask(at: Node, signal?: AbortSignal): Promise<Node | undefined> {
-    const status = await at.cluster.status({}, { signal, timeoutMs: ASK_MS }).catch(() => undefined);
-    const { leaderId = 0n, memberId = 0n, term = 0n } = status?.header ?? {};
+    const status = await at.cluster.status({}, { signal, timeoutMs: ASK_MS, headers: FIND_LEADER });
+    const { leaderId = 0n, memberId = 0n, term = 0n } = status.header ?? {};
     if (!leaderId || term < this.#term) return undefined;
     at.memberId = memberId;
-    const address = status!.members.find((each) => each.id === leaderId)?.clientAddress;
+    const address = status.members.find((each) => each.id === leaderId)?.clientAddress;
     // One that was given before any other: the address in the cluster's list may be one that only nodes can reach.
     const found =
-      this.given.find((each) => each.memberId === leaderId) ?? this.given.find((each) => each.address === address);
+      leaderId === memberId
+        ? at
+        : (this.given.find((each) => each.memberId === leaderId) ??
+          this.given.find((each) => each.address === address));
     if (!found && !address) return undefined;
     this.#leader = found ?? this.#at(address!);
     this.#term = term;
@@ -108,23 +117,35 @@ export class Nodes {
     const over = new AbortController();
     const end = anyOf(signal, over.signal);
     try {
-      return await Promise.any(
-        this.given.map(async (each) => {
-          // Nodes keep a linearizable read until somebody leads. Their status would name the leader that died.
-          await each.kv.get(
-            { key: new Uint8Array(1) },
-            { signal: end, timeoutMs: Math.min(ELECTION_MS, this.timeoutMs) },
-          );
-          const found = await this.#ask(each, end);
-          if (!found) throw new Error("it knows no leader");
-          return found;
-        }),
+      return await Promise.any(this.given.map((each) => this.#probe(each, end)));
+    } catch (error) {
+      const failures: KvraftError[] = (error as AggregateError).errors;
+      throw (
+        failures.find(({ code }) => code === Code.Unauthenticated || code === Code.ResourceExhausted) ??
+        new KvraftError("NO_LEADER", "no endpoint tells who leads the cluster", { code: Code.Unavailable })
       );
-    } catch {
-      throw new KvraftError("NO_LEADER", "no endpoint tells who leads the cluster", { code: Code.Unavailable });
     } finally {
       over.abort();
     }
+  }
+
+  /** Returns the leader according to one node, once an election in progress is over. Throws KvraftError. */
+  async #probe(at: Node, signal: AbortSignal): Promise<Node> {
+    // A node holds a linearizable read until a leader is elected. GetLease is the one that needs no permission.
+    await createClient(LeaseService, at.transport)
+      .getLease({ leaseId: 1n }, { signal, timeoutMs: Math.min(ELECTION_MS, this.timeoutMs) })
+      .catch((error) => {
+        const failure = failed(error, at.address);
+        if (failure.repeats) throw failure;
+      });
+    const found = await this.#ask(at, signal).catch((error) => {
+      const failure = failed(error, at.address);
+      // Only a gateway's policy forbids Status, and a gateway routes to the leader itself.
+      if (failure.code === Code.PermissionDenied) return at;
+      throw failure;
+    });
+    if (!found) throw new KvraftError("NO_LEADER", `${at.address} knows no leader`, { code: Code.Unavailable });
+    return found;
   }
 
   /** Whether another node follows the leader of a later term than the one that was found, which may hang. */

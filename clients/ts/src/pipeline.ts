@@ -2,9 +2,9 @@ import { setMaxListeners } from "node:events";
 
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
-import { Batch, isNamed, type Kind } from "./batch.js";
-import { type Call, type Part, responseOf } from "./calls.js";
-import { closed, failed, KvraftError, late, ofBatch, type Reason } from "./errors.js";
+import { Batch, type Call, isNamed, type Kind } from "./batch.js";
+import { type Part, responseOf } from "./calls.js";
+import { closed, failed, isUnread, KvraftError, late, ofBatch, type Reason } from "./errors.js";
 import { ClientService } from "./gen/kvraft/v1/client_pb.js";
 import { type RequestId, RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
 import {
@@ -160,6 +160,7 @@ export class Pipeline {
     this.#resend = [...this.#underWay];
     this.#leaves = false;
     let hasServed = false;
+    let hasArrived = true;
     let failure: KvraftError | undefined;
     try {
       const service = createClient(PipelineService, at.transport);
@@ -169,13 +170,14 @@ export class Pipeline {
       }
     } catch (error) {
       if (!signal.aborted) failure = this.#failure = failed(error, at.address);
+      hasArrived = !failure || !(NEVER_ARRIVED.includes(failure.reason) || isUnread(error));
     } finally {
       clearInterval(watch);
       left.abort();
       this.#changed.notify(); // whoever waits for a request of this stream
       this.#silentSince = undefined;
     }
-    this.#settle(!failure || !NEVER_ARRIVED.includes(failure.reason));
+    this.#settle(hasArrived);
     if (failure && !failure.repeats) this.#failAll(failure);
     return hasServed;
   }

@@ -1,26 +1,22 @@
-import type { Client } from "./client.js";
+import type { Client as Stub } from "@connectrpc/connect";
 import { KvraftError, late } from "./errors.js";
+import type { SessionService } from "./gen/kvraft/v1/session_pb.js";
+import type { Device } from "./inbox.js";
 import type { Inboxes } from "./inboxes.js";
+import type { Limits } from "./invoke.js";
 import type { Lease } from "./lease.js";
 import type { ReceivedMessage } from "./received_message.js";
 
-const SESSION_TTL_MS = 10_000;
-
-/** One whose messages are received. */
-export interface Device {
-  userId: string;
-  deviceId: string;
-  /**
-   * Of the device's session, which somebody else keeps: a gateway has one lease for the sessions of all its users. Without
-   * it `receive` opens a session, and closes it at the end.
-   */
-  epoch?: bigint | undefined;
-  /** How many messages may be handed out without being acknowledged, 1 to 256; 100. */
-  windowMessages?: number | undefined;
+/** The part of a client that this module uses. */
+interface SessionClient {
+  readonly sessions: Stub<typeof SessionService>;
+  hold(ttlMs: number, options: Limits): Promise<Lease>;
 }
 
+const SESSION_TTL_MS = 10_000;
+
 export async function* receive(
-  client: Client,
+  client: SessionClient,
   inboxes: Inboxes,
   device: Device,
   signal?: AbortSignal,
@@ -49,7 +45,7 @@ export async function* receive(
 
 /** Opens a session under a lease of its own, with which it ends. */
 async function openSession(
-  client: Client,
+  client: SessionClient,
   { userId, deviceId }: Device,
   signal?: AbortSignal,
 ): Promise<{ lease: Lease; epoch: bigint }> {

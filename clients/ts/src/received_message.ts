@@ -1,6 +1,5 @@
 import type { KvraftError } from "./errors.js";
 import type { Delivery, Message } from "./gen/kvraft/v1/message_pb.js";
-import type { Inbox } from "./inbox.js";
 
 /** What the application has said of a message. */
 export type Verdict = { is: "open" } | { is: "acknowledged" } | { is: "refused"; delayMs: number; reason: string };
@@ -19,7 +18,7 @@ export class ReceivedMessage {
   constructor(
     /** What the node has said with it. */
     readonly delivery: Delivery,
-    private readonly inbox: Inbox,
+    private readonly inbox: { judge(message: ReceivedMessage, verdict: Verdict): void },
   ) {
     this.#confirmed = new Promise((resolve, reject) => {
       this.settle = (error) => (error ? reject(error) : resolve());

@@ -1,4 +1,5 @@
 // Does what the scripts of tests/clients say: its module driver.py has the protocol.
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
@@ -21,10 +22,11 @@ const begun = new Map();
 
 /** @type {Record<string, (fields: Fields, context: Context) => Promise<Fields | void>>} */
 const commands = {
-  async connect({ endpoints, timeout_s, ca_file, cert_file, key_file, token }) {
+  async connect({ endpoints, timeout_s, ca_file, cert_file, key_file, token, token_file }) {
     const before = client;
     endpoint = endpoints;
     const tls = ca_file && { caFile: ca_file, certFile: cert_file, keyFile: key_file };
+    if (token_file) token = () => readFileSync(token_file, "utf8");
     client = new Client({ endpoints: endpoints.split(","), timeoutMs: timeout_s * 1000, tls, token });
     await before.close();
   },
@@ -42,6 +44,9 @@ const commands = {
   },
   async register({ user_id, device_id }) {
     await client.sessions.registerDevice({ userId: user_id, deviceId: device_id });
+  },
+  async revoke({ user_id }) {
+    await client.sessions.revokeSessions({ userId: user_id });
   },
   async send({ sender_id, user_id, message_id, text }) {
     const { header, duplicate } = await client.messages.sendMessage({

@@ -27,6 +27,7 @@ type request struct {
 	CertFile      string  `json:"cert_file"`
 	KeyFile       string  `json:"key_file"`
 	Token         string  `json:"token"`
+	TokenFile     string  `json:"token_file"`
 	Key           string  `json:"key"`
 	Value         string  `json:"value"`
 	LeaseID       uint64  `json:"lease_id"`
@@ -129,6 +130,9 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 		device := &kvraftv1.RegisterDeviceRequest{UserId: r.UserID, DeviceId: r.DeviceID}
 		_, err := client.Sessions.RegisterDevice(ctx, device)
 		return object{}, err
+	case "revoke":
+		_, err := client.Sessions.RevokeSessions(ctx, &kvraftv1.RevokeSessionsRequest{UserId: r.UserID})
+		return object{}, err
 	case "send":
 		sent, err := client.Messages.SendMessage(ctx, &kvraftv1.SendMessageRequest{Message: &kvraftv1.Message{
 			MessageId: r.MessageID, SenderId: r.SenderID, Destination: &kvraftv1.Message_UserId{UserId: r.UserID},
@@ -213,6 +217,9 @@ func (r request) connect() (err error) {
 	}
 	if r.Token != "" {
 		config.Token = func(context.Context) (string, error) { return r.Token, nil }
+	}
+	if r.TokenFile != "" {
+		config.Token = kvraft.TokenFile(r.TokenFile)
 	}
 	if r.CAFile != "" {
 		config.TLS = kvraft.TLSFiles(r.CAFile, r.CertFile, r.KeyFile)

@@ -1,10 +1,14 @@
 package dev.kvraft;
 
+import com.google.protobuf.ByteString;
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
+import dev.kvraft.v1.RequestId;
+import dev.kvraft.v1.RevokeSessionsRequest;
 import dev.kvraft.v1.SendMessageRequest;
 import io.grpc.MethodDescriptor;
 import java.time.Duration;
+import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
@@ -35,6 +39,20 @@ final class Attempts<Q extends Message, A> {
     static boolean isNumbered(Message request) {
         FieldDescriptor number = request.getDescriptorForType().findFieldByName("request_id");
         return number != null && request.hasField(number);
+    }
+
+    /**
+     * Keeps RevokeSessions out of batches by giving it an idempotency key: the node may hold its response for a second.
+     */
+    @SuppressWarnings("unchecked")
+    static <Q extends Message> Q withOwnKey(Q request) {
+        if (request instanceof RevokeSessionsRequest revoke && !revoke.hasRequestId()) {
+            ByteString key = ByteString.copyFromUtf8(UUID.randomUUID().toString());
+            return (Q) revoke.toBuilder()
+                    .setRequestId(RequestId.newBuilder().setIdempotencyKey(key))
+                    .build();
+        }
+        return request;
     }
 
     static boolean isEphemeral(Message request) {

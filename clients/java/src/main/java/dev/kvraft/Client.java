@@ -68,7 +68,10 @@ public final class Client implements AutoCloseable {
 
     /** Returns what makes a client. Give the addresses of all nodes, {@code host:port}: the leader is fastest. */
     public static Builder builder(String... endpoints) {
-        return new Builder(List.of(endpoints));
+        return new Builder(List.of(endpoints).stream()
+                .map(String::strip)
+                .filter(each -> !each.isEmpty())
+                .toList());
     }
 
     /** Its threads end by themselves, and more of them come while some wait for other futures. */
@@ -175,6 +178,7 @@ public final class Client implements AutoCloseable {
         if (nodes.isClosed) {
             return CompletableFuture.failedFuture(KvraftException.closed(false));
         }
+        request = Attempts.withOwnKey(request);
         Call call = Call.of(method, request, nodes);
         CompletableFuture<A> result;
         if (call == null) {
@@ -370,7 +374,9 @@ public final class Client implements AutoCloseable {
             executor.execute(() -> {
                 try {
                     Metadata headers = new Metadata();
-                    headers.put(Builder.AUTHORIZATION, "Bearer " + token.get());
+                    headers.put(
+                            Builder.AUTHORIZATION,
+                            "Bearer " + token.get().replace("\uFEFF", "").strip());
                     applier.apply(headers);
                 } catch (RuntimeException error) {
                     applier.fail(Status.UNAUTHENTICATED

@@ -22,6 +22,8 @@ public final class KvraftException extends RuntimeException {
     private final Status.Code code;
     private final boolean maybeApplied;
     private final Duration retryAfter;
+    /** Whether the node refused a stream before reading any of it. */
+    boolean isUnread;
 
     KvraftException(String reason, Status.Code code, String message, boolean maybeApplied) {
         this(reason, code, message, maybeApplied, Duration.ZERO);
@@ -97,7 +99,9 @@ public final class KvraftException extends RuntimeException {
         }
         if (info != null) {
             boolean maybeApplied = !"no".equals(info.getMetadataMap().get("applied"));
-            return new KvraftException(info.getReason(), status.getCode(), text, maybeApplied, retryAfter);
+            var found = new KvraftException(info.getReason(), status.getCode(), text, maybeApplied, retryAfter);
+            found.isUnread = info.containsMetadata("unread");
+            return found;
         }
         if (status.getCode() == Status.Code.UNIMPLEMENTED) {
             return new KvraftException(Reason.UNIMPLEMENTED, status.getCode(), text, false);

@@ -69,7 +69,8 @@ abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
         if (!isOver) {
             isOver = true;
             boolean wasSent = wasSent(call);
-            ended(KvraftException.of(error, at.address(), wasSent), wasSent);
+            KvraftException failure = KvraftException.of(error, at.address(), wasSent);
+            ended(failure, wasSent && !failure.isUnread);
         }
     }
 

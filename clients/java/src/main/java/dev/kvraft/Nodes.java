@@ -1,21 +1,24 @@
 package dev.kvraft;
 
-import com.google.protobuf.ByteString;
 import com.google.protobuf.Message;
 import dev.kvraft.v1.ClusterServiceGrpc;
-import dev.kvraft.v1.GetRequest;
-import dev.kvraft.v1.KvServiceGrpc;
+import dev.kvraft.v1.GetLeaseRequest;
+import dev.kvraft.v1.LeaseServiceGrpc;
 import dev.kvraft.v1.Member;
 import dev.kvraft.v1.ResponseHeader;
 import dev.kvraft.v1.StatusRequest;
 import dev.kvraft.v1.StatusResponse;
 import io.grpc.CallOptions;
+import io.grpc.Channel;
 import io.grpc.ChannelCredentials;
 import io.grpc.ClientCall;
+import io.grpc.ClientInterceptors;
 import io.grpc.Grpc;
+import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
 import io.grpc.stub.ClientCalls;
+import io.grpc.stub.MetadataUtils;
 import io.grpc.stub.StreamObserver;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -35,6 +38,9 @@ final class Nodes {
     private static final int MESSAGE_BYTES_MAX = (4 << 20) + (64 << 10);
     private static final Duration ASK = Duration.ofSeconds(1);
     private static final Duration ELECTION = Duration.ofSeconds(2);
+    /** Without this header, nodes do not disclose the leader's address to end users. */
+    private static final Metadata.Key<String> FIND_LEADER =
+            Metadata.Key.of("kvraft-find-leader", Metadata.ASCII_STRING_MARSHALLER);
 
     final ScheduledExecutorService loop;
     /** Where the application's code runs. */
@@ -112,6 +118,7 @@ final class Nodes {
     void forget(Node left) {
         if (leader == left) {
             leader = null;
+            term = 0; // terms start again after a restore
             heard = 0;
         }
     }
@@ -155,21 +162,26 @@ final class Nodes {
             return CompletableFuture.completedFuture(leader);
         }
         CompletableFuture<Node> found = new CompletableFuture<>();
-        // Nodes keep a linearizable read until somebody leads. Their status would name the leader that died.
-        GetRequest any =
-                GetRequest.newBuilder().setKey(ByteString.copyFrom(new byte[1])).build();
+        // Not final yet: a lagging node may not know a new token.
+        List<Throwable> rejections = new ArrayList<>();
         var asked = given.stream()
-                .map(node -> attempt(node, KvServiceGrpc.getGetMethod(), any, ELECTION)
-                        .thenCompose(read -> ask(node))
-                        .thenAccept(told -> {
-                            if (given.contains(told)) {
-                                found.complete(told);
-                            }
-                        }))
+                .map(node -> probe(node).whenComplete((told, error) -> {
+                    if (given.contains(told)) {
+                        found.complete(told);
+                    } else if (hasCode(error, Status.Code.PERMISSION_DENIED)) {
+                        // Only a gateway's policy forbids Status, and a gateway routes to the leader itself.
+                        found.complete(node);
+                    } else if (hasCode(error, Status.Code.UNAUTHENTICATED)
+                            || hasCode(error, Status.Code.RESOURCE_EXHAUSTED)) {
+                        rejections.add(KvraftException.cause(error));
+                    }
+                }))
                 .toArray(CompletableFuture<?>[]::new);
         CompletableFuture.allOf(asked).whenComplete((all, error) -> {
             if (leader != null) {
                 found.complete(leader); // perhaps at an address that only the nodes can reach
+            } else if (!rejections.isEmpty()) {
+                found.completeExceptionally(rejections.get(0));
             } else {
                 found.completeExceptionally(new KvraftException(
                         Reason.NO_LEADER, Status.Code.UNAVAILABLE, "no endpoint tells who leads the cluster", false));
@@ -178,9 +190,32 @@ final class Nodes {
         return found;
     }
 
+    private static boolean hasCode(Throwable error, Status.Code code) {
+        return KvraftException.cause(error) instanceof KvraftException failure && failure.code() == code;
+    }
+
+    /** Returns the leader according to one node, once an election in progress is over. */
+    private CompletableFuture<Node> probe(Node node) {
+        node.channel().resetConnectBackoff(); // it may have been down for long
+        // A node holds a linearizable read until a leader is elected. GetLease is the one that needs no permission.
+        var any = GetLeaseRequest.newBuilder().setLeaseId(1).build();
+        return attempt(node, LeaseServiceGrpc.getGetLeaseMethod(), any, ELECTION)
+                .exceptionally(error -> {
+                    if (error instanceof KvraftException failure && failure.repeats()) {
+                        throw failure;
+                    }
+                    return null;
+                })
+                .thenCompose(read -> ask(node));
+    }
+
     /** Has a node say who leads, and notes it. */
     private CompletableFuture<Node> ask(Node node) {
-        return attempt(node, ClusterServiceGrpc.getStatusMethod(), StatusRequest.getDefaultInstance(), ASK)
+        Metadata headers = new Metadata();
+        headers.put(FIND_LEADER, "1");
+        Channel channel =
+                ClientInterceptors.intercept(node.channel(), MetadataUtils.newAttachHeadersInterceptor(headers));
+        return attempt(node, channel, ClusterServiceGrpc.getStatusMethod(), StatusRequest.getDefaultInstance(), ASK)
                 .thenApply(status -> {
                     ResponseHeader header = status.getHeader();
                     if (header.getLeaderId() == 0 || header.getTerm() < term) {
@@ -198,6 +233,7 @@ final class Nodes {
         return status.getMembersList().stream()
                 .filter(member -> member.getId() == status.getHeader().getLeaderId())
                 .map(Member::getClientAddress)
+                .filter(address -> !address.isEmpty())
                 .findFirst()
                 .orElseThrow();
     }
@@ -237,8 +273,13 @@ final class Nodes {
 
     /** Asks one node once. The future ends in the loop; to cancel it cancels the call. */
     <Q, A> CompletableFuture<A> attempt(Node at, MethodDescriptor<Q, A> method, Q request, Duration patience) {
+        return attempt(at, at.channel(), method, request, patience);
+    }
+
+    private <Q, A> CompletableFuture<A> attempt(
+            Node at, Channel channel, MethodDescriptor<Q, A> method, Q request, Duration patience) {
         CallOptions options = CallOptions.DEFAULT.withDeadlineAfter(patience.toNanos(), TimeUnit.NANOSECONDS);
-        ClientCall<Q, A> call = at.channel().newCall(method, options);
+        ClientCall<Q, A> call = channel.newCall(method, options);
         CompletableFuture<A> result = new CompletableFuture<>();
         result.whenComplete((answer, error) -> {
             if (result.isCancelled()) {

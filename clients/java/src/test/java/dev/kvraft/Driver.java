@@ -12,7 +12,9 @@ import dev.kvraft.v1.WatchCreate;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
+import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
@@ -41,6 +43,7 @@ public final class Driver {
             String certFile,
             String keyFile,
             String token,
+            String tokenFile,
             String key,
             String value,
             long leaseId,
@@ -105,6 +108,10 @@ public final class Driver {
             case "put" -> put(request);
             case "get" -> get(request);
             case "register" -> register(request);
+            case "revoke" ->
+                client.sessions()
+                        .revokeSessions(user -> user.setUserId(request.userId))
+                        .thenApply(revoked -> null);
             case "send" -> send(request);
             case "receive" -> receive(request);
             case "ack" -> received.get(request.of).remove(request.seq).ack();
@@ -129,11 +136,20 @@ public final class Driver {
         if (request.token != null) {
             builder.token(request::token);
         }
+        if (request.tokenFile != null) {
+            builder.token(() -> {
+                try {
+                    return Files.readString(Path.of(request.tokenFile));
+                } catch (IOException error) {
+                    throw new UncheckedIOException(error);
+                }
+            });
+        }
         if (!isWarm) {
             isWarm = true;
             try (Client first = builder.timeout(WARMUP).build()) {
                 first.kv()
-                        .put(put -> put.setKey(copyFromUtf8("warm")))
+                        .put(put -> put.setKey(copyFromUtf8("chat/warm")))
                         .handle((answer, error) -> null)
                         .join();
             }
