@@ -70,7 +70,7 @@ async def exports(client: api.Client) -> list[Any]:
 async def history(client: api.Client, start: int) -> list[Any]:
     """Returns the watch events from revision `start` up to the last acknowledged write."""
     events = []
-    async with client.kv.watch(api.KeyRange(), start_revision=start) as watch:
+    async with contextlib.aclosing(aiter(client.kv.watch(api.KeyRange(), start_revision=start))) as watch:
         async for event in watch:
             events.append([event.kind.name, event.kv.key.hex(), event.kv.value.hex(), event.kv.mod_revision])
             if event.kv.key == b"acknowledged":
@@ -168,6 +168,7 @@ async def _send(client: api.Client, channel: grpc.aio.Channel, users: list[str])
         await send(ann, to=bob, text=place, collapse_key="location")
     await send(ann, to=zoe, text="scheduled", deliver_time=later)
     await send(ann, group=bob, text="scheduled, to a group", deliver_time=later)
+    await client.sessions.revoke(bob, "phone")  # so that acknowledgements need no epoch
     await client.messages.acknowledge(bob, "phone", through_seq=1)
     await client.messages.purge(ann, "tablet")
     for seq in [2] * 20 + [3] * 20 + [4] * 2:
@@ -244,16 +245,16 @@ async def _release_specific(client: api.Client) -> list[Call]:
 
 
 async def _write_cluster(nodes: _Nodes) -> tuple[list[Call], dict[str, int]]:
-    """Round a ends up in a rewritten state, round b in the state and its history, round c only in the log."""
+    """An erasure puts a snapshot record in the log. Rounds a and b are flushed; c is only in the log."""
     nodes.start(nodes.addresses, "--erasure-delay-ms=0", "--flush-interval-ms=100")
-    calls = await _fill(nodes, "a")
     async with nodes.client() as client:
         await client.sessions.register_device("erased", "phone")
         await client.admin.erase_user("erased")
+    async with nodes.client() as client, asyncio.timeout(30):
         while list(nodes.directory.glob("node*/state/00000001")):  # noqa: ASYNC110
             await asyncio.sleep(0.1)
         history_start = (await client.kv.put(b"history", b"")).header.revision
-    calls += await _fill(nodes, "b")
+    calls = await _fill(nodes, "a") + await _fill(nodes, "b")
     nodes.stop(number=signal.SIGTERM)
     nodes.start(nodes.addresses, "--flush-interval-ms=600000")
     calls += await _fill(nodes, "c")
@@ -283,7 +284,7 @@ async def _record_cluster(nodes: _Nodes, folder: Path) -> None:
         recorded["history"] = await history(client, facts["history_start"])
         recorded["exports"] = await exports(client)
         for name, key in (("plain", None), ("encrypted", BACKUP_KEY)) if HAS_AUTH else ():
-            data = b"".join([part async for part in client.cluster.backup(key=key)])
+            data = b"".join([part.data async for part in client.cluster.backup(key=key)])
             (folder / f"{name}.backup").write_bytes(data)
     (folder / "answers.json.xz").write_bytes(lzma.compress(json.dumps(recorded, indent=1).encode()))
 

@@ -20,7 +20,7 @@ from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite
 from kvraft.storage.log import contents
 from kvraft.storage.log.contents import Decoders, MalformedContentsError, SegmentStart
 from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles
-from kvraft.storage.state.lmdb_engine import MAP_BYTES, LmdbReader
+from kvraft.storage.state.lmdb_engine import MAP_BYTES, LmdbReader, fill_end
 from kvraft.storage.state.lmdb_errors import errors_of
 from kvraft.storage.state.meta_records import decode_record
 
@@ -96,6 +96,7 @@ class StateFiles:
         with errors_of(file):
             environment = lmdb.open(str(path), map_size=MAP_BYTES, max_dbs=3, readonly=True, lock=False)
             stack.callback(environment.close)
+            fill_end(file, environment)  # the only write, which the release also made at every start
             rows, blocks, meta = (
                 environment.open_db(name, create=False) for name in (b"rows", b"history", b"meta")
             )

@@ -146,7 +146,7 @@ class LmdbEngine:
                 str(path), map_size=MAP_BYTES, mode=0o600, max_dbs=3, max_readers=READERS_MAX, **options
             )
         try:
-            _fill_end(file, environment)
+            fill_end(file, environment)
             return cls(file, environment, is_new=is_new)
         except BaseException:
             environment.close()
@@ -406,7 +406,7 @@ def _reserve_readers(file: Path) -> None:
         os.close(descriptor)
 
 
-def _fill_end(file: Path, environment: lmdb.Environment) -> None:
+def fill_end(file: Path, environment: lmdb.Environment) -> None:
     """LMDB reads its file as memory, where touching what lies behind the end of the file kills the process.
     A file that lost its end is filled up with zeros, which LMDB and the checksums recognise as damage. (Pages
     at the end that were taken and freed in one transaction are never written, so a sound file may be short

@@ -1,0 +1,27 @@
+"""Runs kvraft with a changed row layout: `python changed_layout.py LAYOUT SECONDS_AHEAD serve ...`.
+
+Each change is self-consistent, so a test that reads only the data it wrote would not notice.
+"""
+
+from __future__ import annotations
+
+import importlib
+import runpy
+import struct
+import sys
+from pathlib import Path
+
+LAYOUTS = (
+    "leases._ROW",
+    "records.HEADER",
+    "send_result._DEVICE",
+    "users.keys._SLOT",
+    "users.queue_rows._ENTRY",
+    "users.queue_rows._QUEUE",
+)
+
+if __name__ == "__main__":
+    module_name, _, name = sys.argv.pop(1).rpartition(".")
+    module = importlib.import_module(f"kvraft.machine.{module_name}")
+    setattr(module, name, struct.Struct(getattr(module, name).format.translate(str.maketrans("<>", "><"))))
+    runpy.run_path(str(Path(__file__).with_name("wrong_clock.py")), run_name="__main__")
