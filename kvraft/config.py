@@ -12,6 +12,7 @@ import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -23,8 +24,12 @@ from kvraft.invitation import Invitation
 from kvraft.limits import NUMBER_MAX
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.settings import Settings
-from kvraft.tracing.extra import missing_package
 
+# `opentelemetry` is a namespace package: any one of its distributions makes it importable.
+_TRACING_PACKAGES = {
+    "opentelemetry.sdk.trace": "opentelemetry-sdk",
+    "opentelemetry.exporter.otlp.proto.http": "opentelemetry-exporter-otlp-proto-http",
+}
 RELOADABLE = frozenset(
     {"disk_reserve_bytes", "state_quota_bytes", "slow_call_ms", "tracing_ratio", "log_level"}
 )
@@ -184,6 +189,17 @@ def flag(key: str) -> str:
     return "--initial-member" if key == "initial_members" else f"--{key.replace('_', '-')}"
 
 
+def _missing_tracing_package() -> str | None:
+    """Returns the first package of the `tracing` extra that is not installed, if any."""
+    for module, package in _TRACING_PACKAGES.items():
+        try:
+            if find_spec(module) is None:
+                return package
+        except ModuleNotFoundError:
+            return package
+    return None
+
+
 class _Found:
     """The values found so far, and where each came from."""
 
@@ -250,7 +266,7 @@ class _Found:
         config = ServerConfig(**values)
         self._check_timing(config)
         self._check_links(config)
-        if config.tracing_endpoint is not None and (package := missing_package()) is not None:
+        if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
             self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
         return config
 

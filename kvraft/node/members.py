@@ -72,6 +72,9 @@ class Changing(Core, Protocol):
     now_ms: int
     """Of the last turn."""
 
+    @property
+    def knows_all_committed(self) -> bool: ...
+
     def change_membership(
         self, change: MembershipChange, on_changed: OnChanged, *, heard_after_ms: int = ...
     ) -> None: ...

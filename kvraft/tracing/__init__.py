@@ -6,5 +6,4 @@ until each follower has it. Nothing here is imported unless a collector is named
 
     spans        which calls are traced, and where their spans go
     entries      the spans of entries
-    extra        whether the optional dependencies are installed
 """
