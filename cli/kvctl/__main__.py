@@ -11,7 +11,6 @@ from typing import NoReturn
 gc.set_threshold(100_000)
 
 from kvctl import signals, streams  # noqa: E402
-from kvctl.root import kvctl  # noqa: E402
 
 
 def main() -> NoReturn:
@@ -21,13 +20,15 @@ def main() -> NoReturn:
         try:
             code = _run()
             streams.flush()
-        except KeyboardInterrupt as interrupt:  # a second signal, while the first is being handled
+        except KeyboardInterrupt as interrupt:  # during imports, or while an earlier signal is being handled
             code = 128 + signals.signal_of(interrupt)
         # Nothing is held any more: what the interpreter would take apart one by one, the kernel does at once.
         os._exit(code)
 
 
 def _run() -> int:
+    from kvctl.root import kvctl
+
     try:
         kvctl(prog_name="kvctl")
     except SystemExit as end:
