@@ -20,9 +20,14 @@ from typing import Any
 import pytest
 
 from kvraft.ports import free_ports
-from tests.cluster.harness import PATIENCE_S
+from kvraft.testing import LocalCluster
+from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
 
 EVENTS = {"Accept": "text/event-stream"}
+
+
+def bearer(token: str) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token}"} if token else {}
 
 
 class Answer:
@@ -47,6 +52,9 @@ class Front:
         self.tls = tls
         self.port = port
         self.process = process
+        self.address = f"127.0.0.1:{port}"
+        self.token = ""
+        """Sent with every request that has no Authorization header of its own."""
 
     def is_there(self) -> bool:
         """Whether it answers."""
@@ -63,14 +71,16 @@ class Front:
     def ask(self, verb: str, path: str, body: Any = None, headers: Mapping[str, str] | None = None) -> Answer:
         data = json.dumps(body) if isinstance(body, dict) else body
         with closing(self.connection()) as connection:
-            connection.request(verb, path, data, dict(headers or {}))
+            connection.request(verb, path, data, {**bearer(self.token), **(headers or {})})
             return Answer(connection.getresponse())
 
     @contextmanager
     def events(self, path: str, last: str = "") -> Iterator[Queue[tuple[str, Any]]]:
         """What `EventSource` would hear: the id and the data of each event."""
         connection = self.connection()
-        connection.request("GET", path, headers={**EVENTS, **({"Last-Event-ID": last} if last else {})})
+        connection.request(
+            "GET", path, headers={**EVENTS, **bearer(self.token), **({"Last-Event-ID": last} if last else {})}
+        )
         response = connection.getresponse()
         assert response.status == 200
         heard: Queue[tuple[str, Any]] = Queue()
@@ -118,18 +128,27 @@ def front(
         assert process.wait(PATIENCE_S) in (0, -signal.SIGKILL)
 
 
-Reach = Callable[[str], AbstractContextManager[str]]
+@contextmanager
+def secured_front(cluster: LocalCluster | Cluster, *flags: str, **options: Any) -> Iterator[Front]:
+    """A gateway with mTLS to a secured cluster, called with the least-privilege service token."""
+    flags = *tls_flags(cluster.tls), f"--timeout={PATIENCE_S / 2}", *flags
+    with front(cluster.endpoints, *flags, **options) as gateway:
+        gateway.token = cluster.service_token
+        yield gateway
+
+
+Reach = Callable[..., AbstractContextManager[str]]
 """Where clients of some endpoints are sent, for as long as it is entered."""
 
 
 @contextmanager
-def _directly(endpoints: str) -> Iterator[str]:
+def _directly(endpoints: str, *_: str) -> Iterator[str]:
     yield endpoints
 
 
 @contextmanager
-def _through_a_gateway(endpoints: str) -> Iterator[str]:
-    with front(endpoints) as gateway:
+def _through_a_gateway(endpoints: str, *flags: str) -> Iterator[str]:
+    with front(endpoints, *flags) as gateway:
         yield f"127.0.0.1:{gateway.port}"
 
 

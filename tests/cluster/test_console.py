@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 import pytest
 
 from kvraft.backup.parts import verify
-from kvraft.client import Access, Grant, KeyRange, Put, SyncClient, Users
+from kvraft.client import Access, Grant, KeyRange, NotFound, Put, SyncClient, Users
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import Front, front
 
@@ -122,6 +122,33 @@ def test_every_page_shows_what_there_is_and_nothing_that_was_written_to_somebody
     }.items():
         assert wanted in visitor.go(url), url
         assert (visitor.status, SECRET in visitor.page) == (HTTPStatus.OK, False), url
+
+
+@pytest.mark.parametrize(
+    ("user", "shown"), [("bob ", r"bob\x20"), (" bob", r"\x20bob"), ("bob\xa0", r"bob\xa0"), ("..", "..")]
+)
+def test_an_id_is_addressed_exactly(client: SyncClient, visitor: Visitor, user: str, shown: str) -> None:
+    client.sessions.register_device(user, "phone")
+    assert f"<h1>{shown}</h1>" in visitor.go("/user?" + urlencode({"user": user}))
+    (erase,) = re.findall(r'href="(/do/erase_user.*?)"', visitor.page)
+    visitor.do(erase, typed=shown)
+    with pytest.raises(NotFound):
+        client.sessions.list_devices(user)
+    assert len(client.sessions.list_devices("bob").devices) == 2
+
+
+def test_a_form_keeps_the_bytes_of_a_key(client: SyncClient, visitor: Visitor) -> None:
+    client.kv.put(b"raw\xff\n/a", b"found-by-its-bytes")
+    (prefix,) = re.findall(r'name="key" value="(.*?)"', visitor.go("/keys?prefix=raw%FF%0A/"))
+    assert "found-by-its-bytes" in visitor.go("/key?" + urlencode(visitor.hidden | {"key": f"{prefix}a"}))
+    client.kv.delete(b"raw\xff\n/a")
+
+
+def test_expensive_forms_are_refused(visitor: Visitor) -> None:
+    visitor.go("/login", {"token": "x" * (64 << 10)})
+    assert visitor.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+    form = {"as": "JSON", "value": "[" + "{}," * 20_000 + "{}]"}
+    assert "too many values" in visitor.go("/do/put_key?key=large", form)
 
 
 def test_what_is_wrong_is_said(visitor: Visitor) -> None:

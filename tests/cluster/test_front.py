@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import aclosing
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import grpc.aio
@@ -19,6 +20,7 @@ from grpc_status import rpc_status
 from kvraft.client import Client, KeyRange
 from kvraft.ports import free_ports
 from kvraft.testing import LocalCluster
+from kvraft.tls.credentials import CallerCredentials
 from kvraft.v1 import (
     common_pb2,
     kv_pb2,
@@ -30,7 +32,7 @@ from kvraft.v1 import (
     session_pb2,
     session_pb2_grpc,
 )
-from tests.cluster.fronts import Front, front
+from tests.cluster.fronts import Front, front, secured_front
 from tests.cluster.harness import PATIENCE_S
 from tests.fakes import fronted
 
@@ -38,33 +40,39 @@ pytestmark = pytest.mark.slow
 
 
 class Stubs:
-    """As protoc makes them."""
+    """As protoc makes them, with a token on every call."""
 
-    def __init__(self, channel: grpc.aio.Channel) -> None:
-        stub: Any = kv_pb2_grpc.KvServiceStub(channel)
-        self.kv = stub
-        self.lease: Any = lease_pb2_grpc.LeaseServiceStub(channel)
-        self.message: Any = message_pb2_grpc.MessageServiceStub(channel)
-        self.session: Any = session_pb2_grpc.SessionServiceStub(channel)
+    def __init__(self, channel: grpc.aio.Channel, token: str) -> None:
+        def authenticated(stub: object) -> Any:
+            metadata = (("authorization", f"Bearer {token}"),)
+            return SimpleNamespace(
+                **{name: partial(call, metadata=metadata) for name, call in vars(stub).items()}
+            )
+
+        self.kv = authenticated(kv_pb2_grpc.KvServiceStub(channel))
+        self.lease = authenticated(lease_pb2_grpc.LeaseServiceStub(channel))
+        self.message = authenticated(message_pb2_grpc.MessageServiceStub(channel))
+        self.session = authenticated(session_pb2_grpc.SessionServiceStub(channel))
 
 
 Ask = Callable[[Stubs], Awaitable[Any]]
 STALE = common_pb2.CONSISTENCY_STALE
 CALLS: dict[str, Ask] = {
-    "put": lambda to: to.kv.Put(kv_pb2.PutRequest(key=b"a", value=b"1", return_previous=True)),
-    "get": lambda to: to.kv.Get(kv_pb2.GetRequest(key=b"a")),
-    "get stale": lambda to: to.kv.Get(kv_pb2.GetRequest(key=b"a", consistency=STALE)),
-    "get nothing": lambda to: to.kv.Get(kv_pb2.GetRequest(key=b"none")),
-    "range": lambda to: to.kv.Range(kv_pb2.RangeRequest(range=kv_pb2.KeyRange(prefix=b"a"))),
-    "delete": lambda to: to.kv.Delete(kv_pb2.DeleteRequest(key=b"a")),
+    "put": lambda to: to.kv.Put(kv_pb2.PutRequest(key=b"chat/a", value=b"1", return_previous=True)),
+    "get": lambda to: to.kv.Get(kv_pb2.GetRequest(key=b"chat/a")),
+    "get stale": lambda to: to.kv.Get(kv_pb2.GetRequest(key=b"chat/a", consistency=STALE)),
+    "get nothing": lambda to: to.kv.Get(kv_pb2.GetRequest(key=b"chat/none")),
+    "range": lambda to: to.kv.Range(kv_pb2.RangeRequest(range=kv_pb2.KeyRange(prefix=b"chat/a"))),
+    "delete": lambda to: to.kv.Delete(kv_pb2.DeleteRequest(key=b"chat/a")),
+    "forbidden": lambda to: to.kv.Put(kv_pb2.PutRequest(key=b"config/a")),
     "no key": lambda to: to.kv.Put(kv_pb2.PutRequest(value=b"1")),
-    "no lease": lambda to: to.kv.Put(kv_pb2.PutRequest(key=b"b", lease_id=99)),
+    "no lease": lambda to: to.kv.Put(kv_pb2.PutRequest(key=b"chat/b", lease_id=99)),
     "no such lease": lambda to: to.lease.GetLease(lease_pb2.GetLeaseRequest(lease_id=99)),
     "no user": lambda to: to.session.ListDevices(session_pb2.ListDevicesRequest(user_id="nobody")),
     "nobody to send to": lambda to: to.message.SendMessage(message_pb2.SendMessageRequest()),
-    "too large": lambda to: to.kv.Put(kv_pb2.PutRequest(key=b"a", value=bytes(2 << 20))),
+    "too large": lambda to: to.kv.Put(kv_pb2.PutRequest(key=b"chat/a", value=bytes(2 << 20))),
     "an unknown client": lambda to: to.kv.Put(
-        kv_pb2.PutRequest(key=b"a", request_id={"client_id": 1 << 60, "sequence": 1})
+        kv_pb2.PutRequest(key=b"chat/a", request_id={"client_id": 1 << 60, "sequence": 1})
     ),
 }
 
@@ -93,28 +101,27 @@ async def outcome(ask: Ask, to: Stubs) -> Any:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster() as cluster:
+    with LocalCluster(auth=True) as cluster:
         yield cluster
 
 
-@contextlib.contextmanager
-def a_front(cluster: LocalCluster) -> Iterator[Front]:
-    with front(cluster.endpoints) as gateway:
-        yield gateway
-
-
 def test_a_call_is_answered_as_by_a_node(cluster: LocalCluster) -> None:
-    async def story(addresses: list[str]) -> list[list[Any]]:
+    async def story(address: str) -> list[list[Any]]:
         told = []
-        for address in addresses:
-            async with grpc.aio.insecure_channel(address) as channel:
-                await Stubs(channel).kv.Put(kv_pb2.PutRequest(key=b"a", value=b"0"))
-                told.append([await outcome(ask, Stubs(channel)) for ask in CALLS.values()])
+        node = grpc.aio.secure_channel(cluster.endpoint(1), CallerCredentials(cluster.tls).current)
+        for channel in (node, grpc.aio.insecure_channel(address)):
+            async with channel:
+                await Stubs(channel, cluster.service_token).kv.Put(
+                    kv_pb2.PutRequest(key=b"chat/a", value=b"0")
+                )
+                told.append(
+                    [await outcome(ask, Stubs(channel, cluster.service_token)) for ask in CALLS.values()]
+                )
         return told
 
-    with a_front(cluster) as gateway:
-        by_node, by_gateway = asyncio.run(story([cluster.endpoint(1), f"127.0.0.1:{gateway.port}"]))
-        assert gateway.ask("GET", "/v1/keys?range.prefix=a").status == 200, "REST is there as well"
+    with secured_front(cluster) as gateway:
+        by_node, by_gateway = asyncio.run(story(gateway.address))
+        assert gateway.ask("GET", "/v1/keys?range.prefix=chat/a").status == 200, "REST is there as well"
     for name, one, other in zip(CALLS, by_node, by_gateway, strict=True):
         if isinstance(one, kv_pb2.RangeResponse):
             assert [kv.value for kv in one.kvs] == [kv.value for kv in other.kvs]
@@ -164,9 +171,12 @@ def test_streams_go_on_when_the_leader_dies(cluster: LocalCluster) -> None:
     """To the library the gateway is a cluster of one node that never dies."""
 
     async def story(address: str) -> None:
-        async with Client(address, timeout_s=PATIENCE_S) as client, client.lease.hold(10) as lease:
-            prefix = KeyRange.prefix(b"seen/")
-            written = [(await client.kv.put(b"seen/0", b"")).header.revision]
+        async with (
+            Client(address, token=cluster.service_token, timeout_s=PATIENCE_S) as client,
+            client.lease.hold(10) as lease,
+        ):
+            prefix = KeyRange.prefix(b"chat/seen/")
+            written = [(await client.kv.put(b"chat/seen/0", b"")).header.revision]
             seen: list[int] = []
             async with aclosing(client.kv.watch(prefix, start_revision=written[0]).batches()) as batches:
                 seen.append((await anext(batches)).revision)
@@ -174,7 +184,9 @@ def test_streams_go_on_when_the_leader_dies(cluster: LocalCluster) -> None:
                     victim = cluster.leader()
                     cluster.kill(victim)
                     for _ in range(20):
-                        put = await client.kv.put(b"seen/%d" % len(written), b"", lease_id=lease.lease_id)
+                        put = await client.kv.put(
+                            b"chat/seen/%d" % len(written), b"", lease_id=lease.lease_id
+                        )
                         written.append(put.header.revision)
                     cluster.start(victim)
                 while len(seen) < len(written):
@@ -183,7 +195,7 @@ def test_streams_go_on_when_the_leader_dies(cluster: LocalCluster) -> None:
             assert len([item async for item in client.kv.stream_range(prefix)]) == len(written)
             assert not lease.lost.is_set()
 
-    with a_front(cluster) as gateway:
+    with secured_front(cluster) as gateway:
         asyncio.run(story(f"127.0.0.1:{gateway.port}"))
 
 
@@ -192,7 +204,7 @@ def test_a_node_that_hangs_is_left(cluster: LocalCluster) -> None:
 
     async def story(address: str) -> None:
         async with asyncio.timeout(PATIENCE_S), grpc.aio.insecure_channel(address) as channel:
-            receiver = Stubs(channel).message.ReceiveMessages()
+            receiver = Stubs(channel, cluster.service_token).message.ReceiveMessages()
             attach = {"attachment_id": 1, "user_id": "nobody", "device_id": "phone", "epoch": 1}
             await receiver.write(message_pb2.ReceiveMessagesRequest(commands=[{"attach": attach}]))
             assert (await receiver.read()).events[0].HasField("closed")
@@ -203,13 +215,13 @@ def test_a_node_that_hangs_is_left(cluster: LocalCluster) -> None:
                     await receiver.read()
                 assert info_of(left.value).reason == "CONNECTION_LOST"
                 for _ in cluster.node_ids:
-                    watch = Stubs(channel).kv.Watch()
-                    await watch.write(kv_pb2.WatchRequest(create={"range": {"prefix": b"a"}}))
+                    watch = Stubs(channel, cluster.service_token).kv.Watch()
+                    await watch.write(kv_pb2.WatchRequest(create={"range": {"prefix": b"chat/a"}}))
                     assert (await watch.read()).created
             finally:
                 cluster.resume(hanging)
 
-    with a_front(cluster) as gateway:
+    with secured_front(cluster) as gateway:
         asyncio.run(story(f"127.0.0.1:{gateway.port}"))
 
 
@@ -217,13 +229,13 @@ def test_a_compressed_request_is_taken(cluster: LocalCluster) -> None:
     async def story(address: str) -> None:
         for compression in (grpc.Compression.Gzip, grpc.Compression.Deflate):
             async with grpc.aio.insecure_channel(address, compression=compression) as channel:
-                stub = Stubs(channel).kv
-                await stub.Put(kv_pb2.PutRequest(key=b"packed", value=bytes(10_000)))
+                stub = Stubs(channel, cluster.service_token).kv
+                await stub.Put(kv_pb2.PutRequest(key=b"chat/packed", value=bytes(10_000)))
                 watch = stub.Watch()
-                await watch.write(kv_pb2.WatchRequest(create={"range": {"prefix": b"x" * 400}}))
+                await watch.write(kv_pb2.WatchRequest(create={"range": {"prefix": b"chat/x" * 60}}))
                 assert (await watch.read()).created
 
-    with a_front(cluster) as gateway:
+    with secured_front(cluster) as gateway:
         asyncio.run(story(f"127.0.0.1:{gateway.port}"))
 
 
@@ -232,9 +244,9 @@ def test_a_gateway_that_stops_lets_its_callers_go(cluster: LocalCluster) -> None
 
     async def story(gateway: Front) -> None:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{gateway.port}") as channel:
-            stubs = Stubs(channel)
+            stubs = Stubs(channel, cluster.service_token)
             watch = stubs.kv.Watch()
-            await watch.write(kv_pb2.WatchRequest(create={"range": {"prefix": b"a"}}))
+            await watch.write(kv_pb2.WatchRequest(create={"range": {"prefix": b"chat/a"}}))
             assert (await watch.read()).created
             await stubs.session.RegisterDevice(
                 session_pb2.RegisterDeviceRequest(user_id="ann", device_id="phone")
@@ -252,7 +264,7 @@ def test_a_gateway_that_stops_lets_its_callers_go(cluster: LocalCluster) -> None
             assert not (await pull).deliveries
             assert await asyncio.to_thread(gateway.process.wait) == 0
 
-    with a_front(cluster) as gateway:
+    with secured_front(cluster) as gateway:
         asyncio.run(story(gateway))
 
 
@@ -265,17 +277,24 @@ def test_callers_that_go_leave_nothing_behind(
         async with asyncio.timeout(60), grpc.aio.insecure_channel(address) as channel:
             for _ in range(20):
                 hasty = grpc.aio.insecure_channel(address, options=[("grpc.use_local_subchannel_pool", 1)])
-                put = Stubs(hasty).kv.Put
-                calls = [put(kv_pb2.PutRequest(key=b"x"), timeout=0.002 * n) for n in range(1, 20)]
-                calls += [put(kv_pb2.PutRequest(key=b"x")) for _ in range(20)]
+                put = Stubs(hasty, cluster.service_token).kv.Put
+                calls = [put(kv_pb2.PutRequest(key=b"chat/x"), timeout=0.002 * n) for n in range(1, 20)]
+                calls += [put(kv_pb2.PutRequest(key=b"chat/x")) for _ in range(20)]
                 for call in calls[::2]:
                     call.cancel()
-                streams = [Stubs(hasty).kv.StreamRange(kv_pb2.StreamRangeRequest()) for _ in range(5)]
+                streams = [
+                    Stubs(hasty, cluster.service_token).kv.StreamRange(
+                        kv_pb2.StreamRangeRequest(range={"prefix": b"chat/"})
+                    )
+                    for _ in range(5)
+                ]
                 await streams[0].read()
                 await hasty.close()
                 await asyncio.gather(*calls, return_exceptions=True)
-                await Stubs(channel).kv.Put(kv_pb2.PutRequest(key=b"y"), timeout=10)
+                await Stubs(channel, cluster.service_token).kv.Put(
+                    kv_pb2.PutRequest(key=b"chat/y"), timeout=10
+                )
 
-    with a_front(cluster) as gateway:
+    with secured_front(cluster) as gateway:
         asyncio.run(story(f"127.0.0.1:{gateway.port}"))
     assert "Exception" not in capfd.readouterr().err

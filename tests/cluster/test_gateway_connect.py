@@ -10,7 +10,7 @@ from google.rpc import error_details_pb2
 
 from kvraft.testing import LocalCluster
 from kvraft.v1 import kv_pb2
-from tests.cluster.fronts import Front, front
+from tests.cluster.fronts import Front, secured_front
 
 pytestmark = pytest.mark.slow
 
@@ -20,14 +20,14 @@ PROTO = {"Content-Type": "application/proto", "Connect-Protocol-Version": "1"}
 
 @pytest.fixture(scope="module")
 def gateway() -> Iterator[Front]:
-    with LocalCluster(1) as cluster, front(cluster.endpoints) as gateway:
+    with LocalCluster(1, auth=True) as cluster, secured_front(cluster) as gateway:
         yield gateway
 
 
 def test_a_message_travels_as_json_or_as_it_is(gateway: Front) -> None:
-    put = gateway.ask("POST", "/kvraft.v1.KvService/Put", {"key": "YQ==", "value": "MQ=="}, JSON)
+    put = gateway.ask("POST", "/kvraft.v1.KvService/Put", {"key": "Y2hhdC9h", "value": "MQ=="}, JSON)
     assert (put.status, put.headers["Content-Type"]) == (200, "application/json")
-    asked = kv_pb2.GetRequest(key=b"a").SerializeToString()
+    asked = kv_pb2.GetRequest(key=b"chat/a").SerializeToString()
     got = gateway.ask("POST", "/kvraft.v1.KvService/Get", asked, PROTO)
     assert (got.status, got.headers["Content-Type"]) == (200, "application/proto")
     kv = kv_pb2.GetResponse.FromString(got.body).kv
@@ -37,8 +37,8 @@ def test_a_message_travels_as_json_or_as_it_is(gateway: Front) -> None:
 @pytest.mark.parametrize(
     ("headers", "body", "status", "code", "reason"),
     [
-        (JSON, {"value": "MQ=="}, 400, "invalid_argument", "INVALID_ARGUMENT"),
-        (JSON, {"key": "YQ==", "leaseId": "99"}, 404, "not_found", "LEASE_NOT_FOUND"),
+        (JSON, {"key": "Y2hhdC9h" * 100}, 400, "invalid_argument", "INVALID_ARGUMENT"),
+        (JSON, {"key": "Y2hhdC9h", "leaseId": "99"}, 404, "not_found", "LEASE_NOT_FOUND"),
         (JSON, b"{", 400, "invalid_argument", "INVALID_ARGUMENT"),
         ({**JSON, "Connect-Timeout-Ms": "9" * 5_000}, {}, 400, "invalid_argument", "INVALID_ARGUMENT"),
         (PROTO, b"?", 400, "invalid_argument", "INVALID_ARGUMENT"),
@@ -56,4 +56,9 @@ def test_a_failure_has_the_details_of_grpc(
 
 def test_the_page_of_somebody_else_changes_nothing(gateway: Front) -> None:
     foreign = {**JSON, "Origin": "https://elsewhere.example"}
-    assert gateway.ask("POST", "/kvraft.v1.KvService/Put", {"key": "YQ=="}, foreign).status == 403
+    assert (
+        Front(gateway.port, gateway.process)
+        .ask("POST", "/kvraft.v1.KvService/Put", {"key": "Y2hhdC9h"}, foreign)
+        .status
+        == 403
+    )

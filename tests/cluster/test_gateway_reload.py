@@ -7,6 +7,7 @@ import signal
 import ssl
 from collections.abc import Iterator
 from contextlib import aclosing, closing
+from functools import partial
 from pathlib import Path
 
 import grpc.aio
@@ -18,7 +19,7 @@ from kvraft.tls.authority import Authorities
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.tls.local import HOSTS
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
-from tests.cluster.fronts import Front, front
+from tests.cluster.fronts import Front, secured_front
 from tests.cluster.harness import PATIENCE_S
 
 pytestmark = pytest.mark.slow
@@ -26,7 +27,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster(nodes=1) as cluster:
+    with LocalCluster(nodes=1, auth=True) as cluster:
         yield cluster
 
 
@@ -54,14 +55,14 @@ def test_certificates_are_asked_for_and_renewed_under_load(cluster: LocalCluster
         async with (
             asyncio.timeout(2 * PATIENCE_S),
             grpc.aio.secure_channel(address, CallerCredentials(caller).current) as channel,
-            Client(address, tls=caller, timeout_s=PATIENCE_S) as client,
-            aclosing(client.kv.watch(KeyRange.prefix(b"a"), start_revision=1).batches()) as watch,
+            Client(address, tls=caller, token=gateway.token, timeout_s=PATIENCE_S) as client,
+            aclosing(client.kv.watch(KeyRange.prefix(b"chat/a"), start_revision=1).batches()) as watch,
         ):
-            put = kv_pb2_grpc.KvServiceStub(channel).Put
+            put = partial(kv_pb2_grpc.KvServiceStub(channel).Put, metadata=[("authorization", gateway.token)])
 
             async def work() -> None:
                 """Calls that nobody repeats, and a stream."""
-                answers = await asyncio.gather(*(put(kv_pb2.PutRequest(key=b"a")) for _ in range(16)))
+                answers = await asyncio.gather(*(put(kv_pb2.PutRequest(key=b"chat/a")) for _ in range(16)))
                 for revision in sorted(each.header.revision for each in answers):
                     assert (await anext(watch)).revision == revision
 
@@ -75,8 +76,8 @@ def test_certificates_are_asked_for_and_renewed_under_load(cluster: LocalCluster
                 while shown(gateway) != ssl.PEM_cert_to_DER_cert((own / "server.pem").read_text()):
                     await work()
 
-    with front(
-        cluster.endpoints, *flags, f"--tls-client-ca-file={caller.ca_file}", tls=context_of(caller), log=log
+    with secured_front(
+        cluster, *flags, f"--tls-client-ca-file={caller.ca_file}", tls=context_of(caller), log=log
     ) as gateway:
         asyncio.run(story(gateway))
         assert not Front(
@@ -87,12 +88,12 @@ def test_certificates_are_asked_for_and_renewed_under_load(cluster: LocalCluster
 def test_a_policy_is_read_again_unless_it_is_wrong(cluster: LocalCluster, tmp_path: Path) -> None:
     policy, log = tmp_path / "policy.toml", tmp_path / "log"
     policy.write_text('methods = ["Put"]')
-    with front(cluster.endpoints, f"--policy-file={policy}", log=log) as gateway:
-        assert gateway.ask("PUT", "/v1/keys/b", "").status == 200
+    with secured_front(cluster, f"--policy-file={policy}", log=log) as gateway:
+        assert gateway.ask("PUT", "/v1/keys/chat/b", "").status == 200
         for text, status in (('methods = ["Get"]', 403), ("methods = [", 403), ("", 200)):
             policy.write_text(text)
             before = log.read_text().count("reloaded")
             gateway.process.send_signal(signal.SIGHUP)
             while log.read_text().count("reloaded") == before:
                 assert gateway.is_there()
-            assert gateway.ask("PUT", "/v1/keys/b", "").status == status
+            assert gateway.ask("PUT", "/v1/keys/chat/b", "").status == status
