@@ -55,7 +55,8 @@ _FLAGS = (
     click.option(
         "--insecure",
         is_flag=True,
-        help="Serve plain HTTP beyond this machine, behind something that encrypts.",
+        help="Allow plaintext on other addresses than loopback; a gateway then also sends tokens to nodes "
+        "without TLS. Use it only behind a proxy or mesh that encrypts.",
     ),
 )
 

@@ -159,13 +159,17 @@ def problem_of(error: Exception, *, in_flight: bool = False) -> Problem:
 
 
 def as_node(error: Exception, *, in_flight: bool = False) -> RequestError:
-    """Returns `problem_of(error)` as a node would report it, where the reason implies `applied`."""
-    problem = problem_of(error, in_flight=in_flight)
+    """Returns `problem_of(error)` as a node would report it."""
+    problem = problem_of(error)
     reason = Reason.__members__.get(problem.reason) or _FALLBACK_REASONS.get(problem.status)
     if reason is None or (reason.applied, problem.applied) == ("no", "unknown"):
-        reason = Reason.OUTCOME_UNKNOWN
+        reason = Reason.OUTCOME_UNKNOWN  # an attempt before the last may have been applied
+    if in_flight and reason is Reason.UNIMPLEMENTED:
+        reason = Reason.INVALID_ARGUMENT  # clients take UNIMPLEMENTED to mean that nothing was read
+    problem = problem_of(problem, in_flight=in_flight)
     metadata = {"oldest_revision": str(error.oldest_revision)} if isinstance(error, Compacted) else None
-    return RequestError(reason, str(problem), field=next(iter(problem.fields), None), metadata=metadata)
+    field = next(iter(problem.fields), None)
+    return RequestError(reason, str(problem), field=field, metadata=metadata, applied=problem.applied)
 
 
 def stopping() -> Problem:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import socket
+import time
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -77,7 +78,10 @@ def test_a_pull_waits_longer_than_the_gateway_timeout(cluster: LocalCluster, gat
 
         def pull(case: tuple[str, str]) -> tuple[str, str]:
             with closing(Connection(case[0], hasty, case[1])) as connection:
-                return connection.call(request).verdict
+                began_s = time.monotonic()
+                outcome = connection.call(request)
+            assert time.monotonic() - began_s > 5, outcome
+            return outcome.verdict
 
         cases = product(("unary", "BatchCall", "REST", "Connect"), (hasty.token, cluster.user_token("idle")))
         assert list(threads.map(pull, cases)) == [OK] * 8

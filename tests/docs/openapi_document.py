@@ -88,6 +88,32 @@ def _plain(name: str) -> str:
     return name.rpartition(".")[2]
 
 
+def _tickets() -> Json:
+    """The one path that the gateway serves without a gRPC method."""
+    text = {"type": "string"}
+    path = {"name": "path", "in": "query", "description": "The path of the cookie.", "schema": text}
+    ticket = {"name": "ticket", "in": "query", "required": True, "schema": text}
+    issued = {"application/json": {"schema": {"type": "object", "properties": {"ticket": text}}}}
+    problem = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
+    failed = {"description": "The request failed.", "content": problem}
+    return {
+        "post": {
+            "operationId": "CreateTicket",
+            "tags": ["Auth"],
+            "summary": "Stores the bearer token in a cookie and returns a ticket for EventSource",
+            "parameters": [path],
+            "responses": {"200": {"description": "The ticket.", "content": issued}, "default": failed},
+        },
+        "delete": {
+            "operationId": "DeleteTicket",
+            "tags": ["Auth"],
+            "summary": "Deletes the cookie of a ticket",
+            "parameters": [ticket, path],
+            "responses": {"204": {"description": "The cookie was deleted."}, "default": failed},
+        },
+    }
+
+
 class Document:
     """An OpenAPI document in the making."""
 
@@ -100,6 +126,7 @@ class Document:
         for route in routes():
             path = _VARIABLE.sub(lambda match: "{" + _plain(match[1]) + "}", route.template)
             self._paths.setdefault(path, {})[route.verb.lower()] = self._operation(route)
+        self._paths["/v1/tickets"] = _tickets()
         document = {
             "openapi": "3.1.0",
             "info": {

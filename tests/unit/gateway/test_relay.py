@@ -1,0 +1,141 @@
+"""Relayed streams: the verdict when one ends early, and the policy inside a Pipeline."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import grpc.aio
+import pytest
+from google.protobuf.message import Message
+from google.rpc import error_details_pb2, status_pb2
+
+from kvraft.gateway import pipeline_policy, relay
+from kvraft.gateway.backend import Backend
+from kvraft.gateway.calls import Shared
+from kvraft.gateway.grpc_frames import PREFIX_BYTES, framed
+from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.policy import Policy
+from kvraft.v1.kv_pb2 import PutRequest
+from kvraft.v1.pipeline_pb2 import BatchCallRequest, PipelineRequest, PipelineResponse
+from tests.fakes.client_port import client_port
+from tests.unit.rpc.fake_node import FakeNode
+
+PUT, DELETE = {"put": {"key": b"a"}}, {"delete": {"key": b"a"}}
+WRITES = {
+    "Pipeline": PipelineRequest(writes={"commands": [PUT]}),
+    "BatchCall": BatchCallRequest(
+        calls=[{"method": "/kvraft.v1.KvService/Put", "request": PutRequest(key=b"a").SerializeToString()}]
+    ),
+}
+
+
+class Stream:
+    """The caller's side of a relayed stream."""
+
+    def __init__(self, shared: Shared, node: FakeNode) -> None:
+        self.shared, self.node = shared, node
+        self.incoming, self.outgoing = asyncio.Queue[Any](), asyncio.Queue[Any]()
+
+    def send(self, request: Message | bytes) -> None:
+        body = request if isinstance(request, bytes) else framed(request.SerializeToString())
+        self.incoming.put_nowait({"type": "http.request", "body": body, "more_body": True})
+
+    async def call(self, **batch: Any) -> PipelineResponse:
+        self.send(PipelineRequest(**batch))
+        while "body" not in (event := await self.outgoing.get()):
+            pass
+        return PipelineResponse.FromString(event["body"][PREFIX_BYTES:])
+
+    async def end(self) -> tuple[str, dict[str, str]]:
+        details = None
+        while details is None:
+            details = dict((await self.outgoing.get()).get("headers", ())).get(b"grpc-status-details-bin")
+        status = status_pb2.Status.FromString(base64.b64decode(details + b"=="))
+        info = error_details_pb2.ErrorInfo.FromString(status.details[0].value)
+        assert info.metadata["applied"] == "no" or "nothing was applied" not in status.message
+        return info.reason, dict(info.metadata)
+
+
+@asynccontextmanager
+async def opened(method: str, policy: Policy | None = None) -> AsyncIterator[Stream]:
+    server, node = grpc.aio.server(), FakeNode()
+    client_port(server, node)
+    backend = Backend(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}", None, 60.0, policy)
+    await server.start()
+    stream = Stream(Shared(backend), node)
+    scope = {"path": f"/kvraft.v1.PipelineService/{method}", "headers": [], METHOD: method}
+    try:
+        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+            tasks.create_task(relay.serve(stream.shared, scope, stream.incoming.get, stream.outgoing.put))
+            yield stream
+            stream.incoming.put_nowait({"type": "http.disconnect"})
+        assert stream.shared.budget.used_bytes == 0
+    finally:
+        await backend.close()
+        await server.stop(None)
+
+
+@pytest.mark.parametrize("method", WRITES)
+@pytest.mark.parametrize(
+    ("frame", "reason"),
+    [(None, "SHUTTING_DOWN"), (b"\0\x7f\0\0\0", "MESSAGE_TOO_LARGE"), (b"\1\0\0\0\0", "INVALID_ARGUMENT")],
+)
+def test_a_write_in_flight_has_an_unknown_outcome(
+    monkeypatch: pytest.MonkeyPatch, method: str, frame: bytes | None, reason: str
+) -> None:
+    async def story() -> None:
+        async with opened(method) as stream:
+            proposed = asyncio.Event()
+            monkeypatch.setattr(stream.node, "write", lambda *_, **__: proposed.set() or asyncio.Future())
+            stream.send(WRITES[method])
+            await proposed.wait()
+            if frame is None:
+                stream.shared.streams.end_present()
+            else:
+                stream.send(frame)
+            assert await stream.end() == (reason, {"applied": "unknown"})
+
+    asyncio.run(story())
+
+
+def test_a_stream_without_writes_in_flight_leaves_no_doubt() -> None:
+    async def story() -> None:
+        async with opened("Pipeline") as stream:
+            assert (await stream.call(writes={"commands": [PUT]})).results
+            stream.shared.streams.end_present()
+            assert await stream.end() == ("SHUTTING_DOWN", {"applied": "no"})
+        async with opened("Pipeline", Policy(methods=())) as stream:
+            assert await stream.end() == ("FORBIDDEN", {"applied": "no", "unread": "true"})
+
+    asyncio.run(story())
+
+
+def test_the_policy_filters_the_operations_of_a_pipeline() -> None:
+    async def story() -> None:
+        async with opened("Pipeline", Policy(methods=("Pipeline", "Put", "Get"))) as stream:
+            for forbidden in (DELETE, {"user_data": {"erase_user": {"user_id": "ann"}}}):
+                refused = await stream.call(tag=300, writes={"commands": [PUT, forbidden]})
+                error = refused.error
+                assert (refused.tag, error.reason, error.field) == (300, "FORBIDDEN", "writes.commands[1]")
+            assert not (await stream.call(reads={"keys": [b"a"]})).values[0].HasField("kv")
+            assert (await stream.call(writes={"commands": [PUT]})).results
+            stream.shared.backend.follow(Policy(methods=("Pipeline", "Put")))
+            assert (await stream.call(reads={"keys": [b"a"]})).error.reason == "FORBIDDEN"
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    "batch", [{"writes": {"commands": [PUT] * 1_000}}, {"reads": {"keys": [b"a"] * 1_000}}]
+)
+def test_each_operation_counts_against_the_rate(batch: dict[str, Any]) -> None:
+    allowance, encoded = (
+        Policy(requests_per_second=5).allowance(),
+        PipelineRequest(**batch).SerializeToString(),
+    )
+    first, second = (asyncio.run(pipeline_policy.refusal(allowance, encoded)) for _ in range(2))
+    assert (first, PipelineResponse.FromString(second).error.reason) == (None, "RATE_LIMITED")
