@@ -55,7 +55,7 @@ NOT_RUN = {
     "recovery.md: tests/cluster/test_runbooks.py does",
     "rest.md: tests/cluster/test_gateway.py does",
     "rest.md: tests/cluster/test_gateway_cache.py does",
-    "rest.md: tests/cluster/test_gateway_sockets.py does",
+    "rest.md: tests/cluster/test_gateway_reload.py starts a gateway with these flags",
     "rest.md: tests/clients/test_connect.py does nearly the same",
     "rest.md: tests/unit/gateway/test_policy.py reads it",
     "security.md: tests/cluster/test_auth.py does",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -169,9 +170,18 @@ async def add_member(asked: Asked) -> Plan:
 
     async def do() -> str:
         added = await asked.client.cluster.add_member(clients, peers, standby=is_standby)
+        command = [
+            "kvraft",
+            "serve",
+            "--data-dir",
+            "DIRECTORY",
+            *added.serve_flags,
+            "--join",
+            added.invitation,
+        ]
         return (
             f"Node {added.member.id} has a place. Start it with an empty data directory of its own:\n"
-            f"kvraft serve --data-dir DIRECTORY --join {added.invitation}"
+            f"{shlex.join(command)}"
         )
 
     return Plan(
