@@ -102,7 +102,8 @@ class Connection:
 
     def _unary(self, request: Message, key: str) -> Outcome:
         call = self._channel.unary_unary(_RPCS[type(request)][0])
-        encoded = call(request.SerializeToString(), metadata=self._metadata(key))
+        pending = call.future(request.SerializeToString(), metadata=self._metadata(key))
+        encoded = pending.result(PATIENCE_S)  # a gRPC deadline would replace the timeout of the gateway
         return Outcome(*OK, _response_to(request).FromString(encoded))
 
     def _pipeline(self, request: Message, key: str) -> Outcome:
