@@ -163,6 +163,10 @@ class Issuer:
     """Its public keys, as a JSON Web Key Set."""
     operations_per_second: int = 0
     """How many each user may ask of each node; 0: any number."""
+    jwks_url: str = ""
+    """The URL from which the nodes refresh `jwks`, if any."""
+    audience_claim: str = ""
+    """The claim that must contain `audience`; empty: `aud`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,14 +269,21 @@ class Auth:
             tuple(map(Token.of, response.tokens)),
             tuple(
                 [
-                    Issuer(each.name, each.audience, each.jwks, each.operations_per_second)
+                    Issuer(
+                        each.name,
+                        each.audience,
+                        each.jwks,
+                        each.operations_per_second,
+                        each.jwks_url,
+                        each.audience_claim,
+                    )
                     for each in response.issuers
                 ]
             ),
         )
 
     async def enable(self) -> Header:
-        """Lets rights count from now on, within a second also on streams that are open. Raises
+        """Enables authentication and RBAC, also on open streams. Raises
         FailedPrecondition (NO_ADMIN) while no token is valid that may change them."""
         return await self._write("enable_auth", auth_pb2.EnableAuthRequest())
 
@@ -317,12 +328,27 @@ class Auth:
         return await self._write("delete_token", auth_pb2.DeleteTokenRequest(token_id=token_id))
 
     async def update_issuer(
-        self, name: str, jwks: str, *, audience: str, operations_per_second: int = 0
+        self,
+        name: str,
+        jwks: str = "",
+        *,
+        audience: str,
+        operations_per_second: int = 0,
+        jwks_url: str = "",
+        audience_claim: str = "",
     ) -> Header:
-        """Lets end users in who show a token that this issuer has signed, or replaces its keys. `jwks`: the
-        public ones, as a JSON Web Key Set."""
+        """Trusts a JWT issuer, or replaces its settings.
+
+        Pass its public keys as a JSON Web Key Set in `jwks`, or a `jwks_url` from which the nodes download
+        and refresh them, or both. `audience_claim` names the claim that must contain `audience` (default:
+        `aud`)."""
         issuer = auth_pb2.Issuer(
-            name=name, audience=audience, jwks=jwks, operations_per_second=operations_per_second
+            name=name,
+            audience=audience,
+            jwks=jwks,
+            operations_per_second=operations_per_second,
+            jwks_url=jwks_url,
+            audience_claim=audience_claim,
         )
         return await self._write("update_issuer", auth_pb2.UpdateIssuerRequest(issuer=issuer))
 

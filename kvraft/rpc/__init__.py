@@ -13,7 +13,10 @@ log needs no code here.
     meters             what is counted of calls
     authority, callers           who calls
     rights, request_fields       what principals may do, by whose data it is
-    end_users, jwks              the same of end users, for whom somebody has signed
+    end_users, redaction         permissions of end users, and the internals hidden from them
+    jwt_verifier, jwt_cache      authentication of end users
+    jwks, jwks_download, jwks_refresh   issuers' public keys
+    logout                       the delay of a revocation's response
     auditing                     who has operated the cluster
     registry           from the contract to handlers
     writes             requests that are one command

@@ -1,68 +1,65 @@
-"""Who calls, and what they may do, as the state of this node says at the moment.
+"""Authentication of callers against this node's state.
 
-Services and operators are principals with roles (`rights`); end users show what an issuer has signed
-(`end_users`).
+Services and operators are principals with roles (`rights`); end users present a JWT (`jwt_cache`).
 
-Each call is judged when it begins, by what this node has applied until then, and every operation in it by
-what came of that (`kvraft.rpc.gate`). `look`, which is called twice a second, ends the streams of those whose
-rights have changed since, and of those whose token has ended, unless they have shown the next one in another
-call over the same connection.
+A call is authenticated when it begins. `_recheck` is the one rule for whether it may continue: it runs,
+through `Call.verify`, before each request is executed and before each response with data is sent. `look`
+applies the same rule to idle calls. A write admitted by a lagging node is rejected when it is applied
+(`kvraft.machine.users.auth.rights_changed`).
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
+import heapq
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from functools import lru_cache
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
 
 import grpc.aio
 
-from kvraft.authorization import ANONYMOUS, token_in
+from kvraft.authorization import ANONYMOUS, CLIENT_HEADER, token_in
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import auth, keys
+from kvraft.machine import features
+from kvraft.machine.caller import Caller
+from kvraft.machine.users import auth, keys, revocations
 from kvraft.node.serving import Serving
 from kvraft.operations import Operation
 from kvraft.reasons import Reason
-from kvraft.rpc.callers import Credentials, Judged, Judgement, Refused
+from kvraft.rpc.callers import (
+    EXPIRED,
+    TOKEN_CHARACTERS_MAX,
+    Credentials,
+    Judgement,
+    LatestCredentials,
+    Refused,
+)
 from kvraft.rpc.calls import Call
+from kvraft.rpc.end_users import EndUser
+from kvraft.rpc.jwks_refresh import JwksRefresher
 from kvraft.rpc.rights import Rights
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.pace import Pace
 from kvraft.wire.servers import LOCAL
 
 if TYPE_CHECKING:
-    from kvraft.rpc.end_users import EndUsers
+    from kvraft.rpc.jwt_cache import JwtCache
 
-GRACE_S = 0.4
-"""How long a stream goes on whose caller may do something else now."""
 FAILURES_MAX = 20
-"""Signatures of one host that may prove wrong within a second. Then none of it is looked at."""
-SHOWN_MAX = 10_000
-"""Callers of whom it is remembered what they have shown."""
+"""Failed authentications per second with one token. Further attempts are throttled without verification."""
+POLLED_CALLS_MAX = 200
+"""Idle end-user calls that one `look` checks while the feature level has no revocation records."""
 _HEADER = "authorization"
-_HEADER_CHARACTERS_MAX = 4_096
+_CHANGED = Refused(Reason.CALLER_CHANGED, "the caller's permissions changed during the call")
+_THROTTLED = Refused(Reason.RATE_LIMITED, "too many requests with this invalid or expired token")
 
 
 class Authority:
     """Judges the callers of one node."""
-
-    __slots__ = (
-        "_end_users",
-        "_failures",
-        "_known",
-        "_node",
-        "_paces",
-        "_revision",
-        "_row",
-        "_shown",
-        "is_current",
-        "is_enabled",
-    )
 
     def __init__(self, node: Serving) -> None:
         self._node = node
@@ -74,106 +71,166 @@ class Authority:
         """By principal."""
         self._revision = 0
         """At which rights had changed last."""
-        self._end_users: EndUsers | None = None
-        """None: none has asked since rights changed."""
-        self._shown: dict[tuple[str, str], Credentials] = {}
-        """What was good last, by connection and caller."""
-        self._failures = Counter[tuple[str, int]]()
-        """Wrong signatures, by host, within this second."""
+        self._anonymous = Caller(rights_revision=1)
+        self._jwts: JwtCache | None = None
+        """Created for the first JWT, because it imports the cryptography libraries."""
+        self._refresher = JwksRefresher(node)
+        self._latest: WeakValueDictionary[tuple[str, str], LatestCredentials] = WeakValueDictionary()
+        """By client and caller name, for clients with open streams."""
+        self._failures = Counter[int]()
+        """By hash of the token, during the second `_failures_s`."""
+        self._failures_s = 0
+        self._looked = (node.revision, node.clock_ms)
+        """The state at the last `look`."""
         self.is_enabled = False
         self.is_current = False
         """Whether the state has come to where the cluster was when this node started."""
         self._refresh()
 
-    async def judge(self, context: grpc.aio.ServicerContext[Any, Any], operation: Operation) -> Judged:
-        """Returns what the caller shows, and what they may do; None: nobody is asked. Raises RequestError if
-        this node cannot know now."""
+    async def judge(self, call: Call, operation: Operation) -> None:
+        """Authenticates a new call. Raises RequestError if this node cannot decide now."""
         if not self.is_current and operation.resource != operation_pb2.RESOURCE_NODE:
             await self._catch_up()
         self._refresh()
-        if not self.is_enabled:
-            return None, None
-        credentials, peer = credentials_of(context), context.peer()
-        if credentials.is_signed:
-            judgement = self._judge_signed(credentials, peer.rpartition(":")[0])
-        else:
-            judgement = self._rights_of(credentials)
-            if credentials.token and isinstance(judgement, Refused):
-                await self._node.fresh()  # the token may be so new that this node has not heard of it
-                judgement = self.rights_of(credentials)
-        if not isinstance(judgement, Refused):
-            self._note(peer, judgement.caller.name, credentials)
-        return credentials, judgement
+        if self.is_enabled:
+            assert call.context is not None
+            call.credentials = credentials_of(call.context)
+            call.judgement = await self._authenticate(call.credentials)
+            if isinstance(call.judgement, Refused):
+                return
+            call.is_end_user = call.credentials.is_signed
+            self._note_latest(call, call.credentials, call.judgement.caller.name)
+        call.recheck = self._recheck
+        self._accept(call)
 
-    def _note(self, connection: str, name: str, credentials: Credentials) -> None:
-        """Remembers what somebody has shown last over a connection: their streams there go on with it."""
-        if self._shown.get((connection, name)) != credentials:
-            if len(self._shown) >= SHOWN_MAX:
-                del self._shown[next(iter(self._shown))]
-            self._shown[connection, name] = credentials
+    def _accept(self, call: Call) -> None:
+        call.checked_revision = self._node.revision
+        if call.judgement is not None:
+            call.caller = call.judgement.caller
+        elif self._node.feature_level >= features.DURABLE_REVOCATION:
+            call.caller = self._anonymous
 
-    def _judge_signed(self, credentials: Credentials, host: str) -> Judgement:
-        """To look at a signature costs as much as a write: who only shows wrong ones is not looked at."""
-        now_s = int(time.monotonic())
-        if self._failures[host, now_s] >= FAILURES_MAX:
-            return Refused(Reason.CREDENTIALS_INVALID)
+    async def _authenticate(self, credentials: Credentials) -> Judgement:
+        """Failures are counted per token, because behind a gateway all users share a host and connection."""
+        if self._failures_s != (now_s := int(time.monotonic())):
+            self._failures_s = now_s
+            self._failures.clear()
+        if self._failures and self._failures[hash(credentials.token)] >= FAILURES_MAX:
+            return _THROTTLED
         judgement = self._rights_of(credentials)
-        if isinstance(judgement, Refused):
-            if not any(second == now_s for _, second in self._failures):
-                self._failures.clear()
-            self._failures[host, now_s] += 1
+        if isinstance(judgement, Refused) and judgement.may_be_new:
+            await self._node.fresh()
+            judgement = self.rights_of(credentials)
+        if isinstance(judgement, Refused) and judgement.issuer:
+            await self._refresher.demand(judgement.issuer)
+            judgement = self.rights_of(credentials)
+        if (
+            credentials.is_signed
+            and isinstance(judgement, Refused)
+            and judgement.reason is Reason.CREDENTIALS_INVALID
+        ):
+            self._failures[hash(credentials.token)] += 1
         return judgement
+
+    def _note_latest(self, call: Call, credentials: Credentials, name: str) -> None:
+        """Offers a call's token to the open streams of the same client."""
+        assert call.context is not None
+        client_id = _metadata(call.context, CLIENT_HEADER)
+        if call.is_end_user and not client_id:
+            return  # end users come through proxies, so a connection does not identify a client
+        scope = (f"id:{client_id}" if client_id else call.connection, name)
+        latest = self._latest.get(scope)
+        if latest is not None:
+            latest.credentials = credentials
+        elif call.is_stream:
+            latest = self._latest[scope] = LatestCredentials(credentials, bool(client_id))
+        if call.is_stream:
+            call.latest = latest
 
     def rights_of(self, credentials: Credentials) -> Judgement:
         """Returns what somebody may do who shows these, whether rights count or not."""
         self._refresh()
         return self._rights_of(credentials)
 
-    def _rights_of(self, credentials: Credentials) -> Judgement:
+    def _rights_of(self, credentials: Credentials, before: Judgement | None = None) -> Judgement:
         if credentials.is_signed:
-            if self._end_users is None:
-                from kvraft.rpc.end_users import EndUsers
+            if self._jwts is None:
+                from kvraft.rpc.jwt_cache import JwtCache
 
-                self._end_users = EndUsers(self._node)
-            return self._end_users.judge(credentials.token, self._node.time_ms())
+                self._jwts = JwtCache(self._node)
+                self._jwts.configure(self._revision)
+            return self._jwts.authenticate(credentials.token, before if isinstance(before, EndUser) else None)
         known = self._known.get(credentials)
         if known is None:
             found = self._find(credentials)
             if isinstance(found, Refused):
                 return found
             known = self._known[credentials] = found
-        if known.expire_ms and known.expire_ms <= self._node.time_ms():
-            return Refused(Reason.CREDENTIALS_INVALID)
-        return known
+        return Refused(Reason.CREDENTIALS_INVALID, EXPIRED) if self._has_expired(known) else known
 
-    def look(self, streams: Iterable[Call]) -> None:
-        """Ends the streams whose callers may do something else now than when they began: whoever opens them
-        again learns what."""
+    def _has_expired(self, judgement: Judgement) -> bool:
+        return 0 < judgement.expire_ms <= self._node.time_ms()
+
+    def _recheck(self, call: Call) -> Refused | None:
+        """Returns why a call may not continue. Reads the state only if it changed since the last check."""
+        before = call.judgement
+        if call.checked_revision == self._node.revision and (before is None or not self._has_expired(before)):
+            return None
         self._refresh()
-        for stream in list(streams):
-            if not self._holds(stream):
-                # Answers that are on their way arrive, that to whoever has changed the rights among them.
-                ended = RequestError.of(Reason.RIGHTS_CHANGED)
-                asyncio.get_running_loop().call_later(GRACE_S, stream.refuse, ended)
+        if self.is_enabled:
+            current = self._current(call)
+            if isinstance(current, Refused):
+                return current
+            if before is None or current.allows != before.allows:
+                return _CHANGED
+            call.judgement = current
+        elif before is not None:
+            return _CHANGED
+        self._accept(call)
+        return None
 
-    def _holds(self, stream: Call) -> bool:
-        """Returns whether its caller may do the same as when it began."""
-        before = stream.judgement
-        if isinstance(before, Refused):
-            return True  # it ends by itself
-        if before is None or stream.credentials is None or not self.is_enabled:
-            return before is None and not self.is_enabled
-        if before.caller.rights_revision < self._revision and auth.rights_changed(
-            self._node.state, before.caller
-        ):
-            return False  # none of its commands would be applied
-        if before.allows == self._rights_of(stream.credentials).allows:
-            return True
-        newest = self._shown.get((stream.connection, before.caller.name))
-        if newest is None or before.allows != self._rights_of(newest).allows:
-            return False
-        stream.credentials = newest
-        return True
+    def _current(self, call: Call) -> Judgement:
+        """Authenticates an open call again, with its client's newer token if its own has become invalid."""
+        if call.credentials is None:  # it began while auth was disabled
+            return _CHANGED if call.context is None else self._rights_of(credentials_of(call.context))
+        current, latest = self._rights_of(call.credentials, call.judgement), call.latest
+        if isinstance(current, Refused) and latest and (latest.has_client_id or current.cause == EXPIRED):
+            call.credentials = latest.credentials
+            return self._rights_of(latest.credentials)
+        return current
+
+    def look(self, calls: Iterable[Call]) -> None:
+        """Ends idle calls that may not continue, and polls JWKS URLs. Called twice a second."""
+        self._refresh()
+        self._refresher.poll()
+        for call in self._affected(calls):
+            if call.is_lapsed():
+                call.end_lapsed()
+
+    def _affected(self, calls: Iterable[Call]) -> list[Call]:
+        """Selects the calls that need a check, without reading the state for each."""
+        node, now_ms = self._node, self._node.time_ms()
+        (revision, clock_ms), self._looked = self._looked, (node.revision, node.clock_ms)
+        revoked = (
+            set(revocations.changed_since(node.state, clock_ms))
+            if self._jwts and revision != node.revision
+            else set()
+        )
+        affected, other_users = [], []
+        for call in calls:
+            who = call.judgement
+            if call.lapse is not None or (who is not None and 0 < who.expire_ms <= now_ms):
+                affected.append(call)
+            elif isinstance(who, EndUser) and self.is_enabled:
+                if who.digest in revoked or not who.is_trusted:
+                    affected.append(call)
+                else:
+                    other_users.append(call)
+            elif call.checked_revision < self._revision:
+                affected.append(call)
+        if node.feature_level < features.DURABLE_REVOCATION:
+            affected += heapq.nsmallest(POLLED_CALLS_MAX, other_users, key=attrgetter("checked_revision"))
+        return affected
 
     async def _catch_up(self) -> None:
         """Waits until this node has applied what it missed: its files may be from before rights were enabled,
@@ -190,7 +247,10 @@ class Authority:
             found = row_pb2.AuthRow() if row is None else row_pb2.AuthRow.FromString(row)
             self.is_enabled, self._revision = found.enabled, found.revision
             self._known.clear()
-            self._end_users = None
+            self._anonymous = Caller(rights_revision=max(1, found.revision))
+            self._refresher.configure()
+            if self._jwts is not None:
+                self._jwts.configure(found.revision)
 
     def _find(self, credentials: Credentials) -> Rights | Refused:
         if credentials.is_local:
@@ -199,7 +259,7 @@ class Authority:
         if credentials.token:
             token = auth.find_token(state, credentials.token)
             if token is None:
-                return Refused(Reason.CREDENTIALS_INVALID)
+                return Refused(Reason.CREDENTIALS_INVALID, may_be_new=True)
             name, expire_ms = token.principal, token.expire_time.ToMilliseconds()
         principal = auth.find_principal(state, name) if name else None
         if principal is None:
@@ -225,9 +285,11 @@ class Authority:
 
 def credentials_of(context: grpc.aio.ServicerContext[Any, Any]) -> Credentials:
     """Returns what a caller shows: a token if there is one, else a certificate."""
-    for name, value in context.invocation_metadata() or ():
-        if name == _HEADER and isinstance(value, str):
-            return _credentials_in(value[: _HEADER_CHARACTERS_MAX + 1])
+    if (header := _metadata(context, _HEADER)) is not None:
+        token = token_in(header)
+        if token == ANONYMOUS:
+            return Credentials()
+        return Credentials(token[: TOKEN_CHARACTERS_MAX + 1], is_signed=token.count(".") == 2)
     if context.peer().startswith(LOCAL):
         return Credentials(is_local=True)
     shown: Mapping[str, Iterable[bytes]] = context.auth_context()
@@ -235,9 +297,8 @@ def credentials_of(context: grpc.aio.ServicerContext[Any, Any]) -> Credentials:
     return Credentials(certificate=names[0] if names else "")
 
 
-@lru_cache(maxsize=1_000)
-def _credentials_in(header: str) -> Credentials:
-    token = token_in(header)
-    if token == ANONYMOUS:
-        return Credentials()
-    return Credentials(token, is_signed=token.count(".") == 2)
+def _metadata(context: grpc.aio.ServicerContext[Any, Any], wanted: str) -> str | None:
+    for name, value in context.invocation_metadata() or ():
+        if name == wanted and isinstance(value, str):
+            return value
+    return None

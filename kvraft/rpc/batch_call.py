@@ -14,8 +14,11 @@ from typing import Any, NoReturn
 
 import grpc.aio
 
+from kvraft.errors import RequestError
 from kvraft.limits import BATCH_CALL_MAX
-from kvraft.rpc.gate import Context, Gate
+from kvraft.reasons import UNREAD, Reason
+from kvraft.rpc.calls import CALL
+from kvraft.rpc.gate import CARRIED_ANSWER_BYTES, CarriedContext, Context, Gate
 from kvraft.rpc.rules import check_count, check_request_size
 from kvraft.rpc.sending import write
 from kvraft.v1 import pipeline_pb2
@@ -23,9 +26,11 @@ from kvraft.wire.status import DETAILS_TRAILER
 
 RESPONSE_BYTES = 256 << 10
 """Of the answers in one response; a single larger one still goes, alone."""
+CALL_BYTES = CARRIED_ANSWER_BYTES + (5 << 10)
+"""Reserved for each call: a small response or an error, and the call's task and bookkeeping."""
 
 
-class _Carried:
+class _Carried(CarriedContext):
     """One of the calls, and as much of a `Context` as unary calls use."""
 
     __slots__ = ("_call", "_context", "answer", "has_failed", "position", "sent")
@@ -60,8 +65,13 @@ async def serve(
     gate: Gate, request: pipeline_pb2.BatchCallRequest, context: Context, reader_timeout_s: float
 ) -> None:
     """Answers every call. Raises RequestError."""
-    left = check_count("calls", request.calls, BATCH_CALL_MAX)
+    count = check_count("calls", request.calls, BATCH_CALL_MAX)
     check_request_size("calls", request)
+    batch = CALL.get()
+    # The request stays in memory until the last response has been read.
+    if not batch.hold(request.ByteSize() + count * CALL_BYTES):
+        raise RequestError.of(Reason.OVERLOADED, batch.refusal(), metadata={UNREAD: "true"})
+    batch.in_flight = count
     ready: deque[_Carried] = deque()
     has_ready = asyncio.Event()
 
@@ -78,15 +88,16 @@ async def serve(
         for position, call in enumerate(request.calls)
     }
     _end_with_this_task(tasks)
-    while left:
+    while batch.in_flight:
         if not ready:
             has_ready.clear()
             await has_ready.wait()
         response, answered = _take(ready)
         await write(context, response, reader_timeout_s)
-        left -= len(answered)
+        batch.in_flight -= len(answered)
         for sent in answered:
             sent.set_result(None)
+    gate.calls.streams.discard(batch)
 
 
 def _end_with_this_task(tasks: set[asyncio.Task[None]]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from google.protobuf.message import Message
@@ -11,6 +12,9 @@ from kvraft.machine.caller import NOBODY, Caller
 from kvraft.operations import Operation
 from kvraft.reasons import Reason
 from kvraft.wire.pace import Pace
+
+TOKEN_CHARACTERS_MAX = 12 << 10
+EXPIRED = "the token has expired"
 
 
 class Credentials(NamedTuple):
@@ -56,20 +60,33 @@ class Judgement(Protocol):
 class Refused:
     """The judgement on a caller who is nobody."""
 
-    __slots__ = ("reason",)
+    __slots__ = ("cause", "issuer", "may_be_new", "reason")
 
     caller = NOBODY
     expire_ms = 0
     allows = None
     pace = None
 
-    def __init__(self, reason: Reason) -> None:
+    def __init__(
+        self, reason: Reason, cause: str = "", *, may_be_new: bool = False, issuer: str = ""
+    ) -> None:
         self.reason = reason
+        self.cause = cause
+        """For the log and the caller; never contains a part of the token."""
+        self.may_be_new = may_be_new
+        """Whether the token, issuer or key may be too new for this node to know."""
+        self.issuer = issuer
+        """The issuer whose key set lacks the token's key."""
 
     def check(self, _operation: Operation, _request: Message | None) -> None:
         """Raises RequestError."""
-        raise RequestError.of(self.reason)
+        raise RequestError.of(self.reason, self.cause)
 
 
-Judged = tuple[Credentials | None, Judgement | None]
-"""What a caller has shown, and what they may do; None: nobody is asked."""
+@dataclass(slots=True, weakref_slot=True)
+class LatestCredentials:
+    """The credentials that a client presented last, shared by its open streams."""
+
+    credentials: Credentials
+    has_client_id: bool
+    """False if the client is identified only by its connection, which a proxy may share."""

@@ -19,17 +19,21 @@ import structlog
 
 from kvraft import errors
 from kvraft.errors import RequestError
-from kvraft.node.sharing import CONNECTION, Share
+from kvraft.machine.caller import NOBODY
+from kvraft.node.sharing import CALLER, CONNECTION, Share
+from kvraft.reasons import Reason
 from kvraft.rpc import connections
-from kvraft.rpc.callers import Credentials, Judgement
+from kvraft.rpc.callers import Credentials, Judgement, LatestCredentials, Refused
 from kvraft.rpc.meters import Meters
 
-CALLS_MAX = 10_000
+CALLS_MAX = 30_000
 """Calls and streams under way at a node, about 30 KiB each."""
 ANSWER_BYTES_MAX = 128 << 20
 """Of answers that wait to be taken, of all connections together. In memory each may be there twice."""
 SMALL_ANSWER_BYTES = 16 << 10
 """An answer up to this size is not accounted for: the limits of calls bound how many there are."""
+DRAIN_S = 2.0
+"""How long a stream whose credentials have lapsed stays open for the results of its in-flight writes."""
 PATIENCE_S = 60.0
 IDLE_BYTES_MAX = 16 << 20
 """A connection of whose answers so much waits, and the oldest for `PATIENCE_S`, is ended."""
@@ -66,7 +70,7 @@ class Calls:
         """The feature level of the cluster."""
         self.meters = Meters()
         self.streams: set[Call] = set()
-        """Those of the calls under way that last as long as both sides like."""
+        """Those of the calls under way that last as long as both sides like, and waiting pulls."""
         self._end_connection = end_connection
         self.under_way = Share(CALLS_MAX)
         self.answer_bytes = Share(ANSWER_BYTES_MAX)
@@ -92,7 +96,7 @@ class Calls:
         task = asyncio.current_task()
         assert task is not None
         task.add_done_callback(call.end)
-        call.task = task
+        call.task, call.context = task, context
         CONNECTION.set(connection)
         CALL.set(call)
         return call
@@ -130,12 +134,21 @@ class Call:
     __slots__ = (
         "_calls",
         "_held_bytes",
+        "caller",
+        "checked_revision",
         "connection",
+        "context",
         "credentials",
         "ended_by",
+        "in_flight",
+        "is_end_user",
+        "is_stream",
         "judgement",
+        "lapse",
+        "latest",
         "level",
         "meters",
+        "recheck",
         "shut",
         "task",
     )
@@ -154,6 +167,48 @@ class Call:
         """What the caller may do; None: nobody is asked."""
         self.ended_by: RequestError | None = None
         """What its caller is told, if this node ended it."""
+        self.context: grpc.aio.ServicerContext[Any, Any] | None = None
+        self.caller = NOBODY
+        self.is_end_user = False
+        self.is_stream = False
+        self.in_flight = 0
+        """Batches or carried calls whose results have not been sent."""
+        self.latest: LatestCredentials | None = None
+        self.recheck: Callable[[Call], Refused | None] | None = None
+        """Returns why the call may not continue (`kvraft.rpc.authority`)."""
+        self.checked_revision = 0
+        self.lapse: Refused | None = None
+        """The first refusal from `recheck`, which is final."""
+
+    def is_lapsed(self) -> bool:
+        """Returns whether the credentials have expired, been revoked, or changed their permissions."""
+        if self.lapse is None and self.recheck is not None:
+            self.lapse = self.recheck(self)
+        return self.lapse is not None
+
+    def verify(self) -> None:
+        """Makes the running task act for the caller. Raises RequestError if the credentials have lapsed."""
+        if self.is_lapsed():
+            raise self.lapse_error()
+        CALLER.set(self.caller)
+
+    def lapse_error(self) -> RequestError:
+        """Returns the error that ends a lapsed call. A stream's is retryable: its client may have a new
+        token."""
+        assert self.lapse is not None
+        if not self.is_stream:
+            return RequestError.of(self.lapse.reason, self.lapse.cause)
+        is_invalid = self.lapse.reason is not Reason.CALLER_CHANGED
+        return RequestError.of(
+            Reason.RIGHTS_CHANGED, metadata={"cause": self.lapse.reason.name} if is_invalid else None
+        )
+
+    def end_lapsed(self) -> None:
+        """Ends a lapsed call, after `DRAIN_S` if results are outstanding."""
+        if self.in_flight:
+            asyncio.get_running_loop().call_later(DRAIN_S, self.refuse, self.lapse_error())
+        else:
+            self.refuse(self.lapse_error())
 
     def refuse(self, error: RequestError) -> None:
         """Ends the call: its caller is told this."""
@@ -186,7 +241,7 @@ class Call:
 
     def end(self, _: Any) -> None:
         """Gives back everything: gRPC keeps nothing of the call any more."""
-        self.task = None
+        self.task = self.context = self.latest = None
         self._calls.streams.discard(self)
         self._calls.under_way.give_back(self.connection)
         if self._held_bytes:

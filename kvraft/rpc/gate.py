@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, cast
 
@@ -28,31 +28,37 @@ from google.protobuf.message import DecodeError, Message
 
 from kvraft import errors, levels
 from kvraft.errors import RequestError
-from kvraft.machine.caller import END_USER
-from kvraft.node.sharing import CALLER
 from kvraft.operations import Operation, of_rpc, operations
 from kvraft.reasons import UNREAD, Reason
-from kvraft.rpc.callers import Judged
+from kvraft.rpc.callers import Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
+from kvraft.rpc.redaction import redact, visible_error
 from kvraft.storage.errors import StorageError
-from kvraft.v1 import operation_pb2
+from kvraft.v1 import kv_pb2, message_pb2, operation_pb2, pipeline_pb2
 from kvraft.wire.status import to_status
 
 Context = grpc.aio.ServicerContext[Any, Any]
 Decode = Callable[[bytes], Any]
 Encode = Callable[[Any], bytes]
 Behavior = Callable[[Any, Context], Any]
-Judge = Callable[[Context, Operation], Awaitable[Judged]]
+Judge = Callable[[Call, Operation], Awaitable[None]]
 Audit = Callable[[Operation, Message], Awaitable[None]]
 
 HEADERS_MAX = 100
 """Of a call. gRPC keeps each apart for as long as the call lives, so that a thousand empty ones cost as much
 as a request of a hundred KiB."""
+LEADER_PROBE_KEY = b"\x00"
+"""Released client libraries read this key to wait for an election, whatever their permissions."""
+CARRIED_ANSWER_BYTES = 1 << 10
+"""The response size that a BatchCall reserves for each of its calls. Larger responses are accounted for."""
 
 _log = structlog.get_logger(__name__)
 _OPERATIONS = operations()
+_PULL = _OPERATIONS[message_pb2.PullMessagesRequest]
+_PIPELINE = _OPERATIONS[pipeline_pb2.PipelineRequest]
+_INTERRUPTIONS = ("UNAVAILABLE", "RESOURCE_EXHAUSTED")
 _OF_GRPC = Operation(
     name="gRPC",
     owners=(),
@@ -88,7 +94,7 @@ def _enter(operation: Operation, request: Message | None, call: Call) -> None:
         try:
             call.judgement.check(operation, request)
         except RequestError as refusal:
-            _log_refusal(call.judgement.caller.name, operation, refusal)
+            _log_refusal(call, operation, refusal)
             raise
     if operation.resource != operation_pb2.RESOURCE_NODE and (shut := call.shut()) is not None:
         raise shut
@@ -96,17 +102,38 @@ def _enter(operation: Operation, request: Message | None, call: Call) -> None:
         raise levels.too_low(operation.since, level)
 
 
-def _log_refusal(caller: str, operation: Operation, refusal: RequestError) -> None:
+def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> None:
     """Logs who was refused what: of end users, that it was one."""
-    principal = "an end user" if caller.startswith(END_USER) else caller
-    _log.warning("refused", principal=principal, method=operation.name, reason=refusal.reason.name)
+    if isinstance(call.judgement, Refused) and call.judgement.cause:
+        # The cause is part of the event, so that the log's rate limit applies to each cause separately.
+        event = f"refused: {call.judgement.cause}"
+    else:
+        event = "refused"
+    principal = "an end user" if call.is_end_user else call.caller.name
+    _log.warning(event, principal=principal, method=operation.name, reason=refusal.reason.name)
+
+
+def _is_unprivileged_probe(operation: Operation, request: Message, call: Call) -> bool:
+    """Returns whether an authenticated caller reads `LEADER_PROBE_KEY` without permission to see it."""
+    if call.judgement is None or type(request) is not kv_pb2.GetRequest or request.key != LEADER_PROBE_KEY:
+        return False
+    try:
+        call.judgement.check(operation, request)
+    except RequestError as refusal:
+        return refusal.reason is Reason.FORBIDDEN and call.shut() is None
+    return False
 
 
 async def _nothing_is_audited(_: Operation, __: Message) -> None: ...
 
 
-async def _nobody_is_asked(_: Context, __: Operation) -> Judged:
-    return None, None
+async def _nobody_is_asked(_: Call, __: Operation) -> None: ...
+
+
+class CarriedContext:
+    """Base class of the context of a unary call that a BatchCall carries."""
+
+    __slots__ = ()
 
 
 class Gate(grpc.GenericRpcHandler):
@@ -185,23 +212,44 @@ class Gate(grpc.GenericRpcHandler):
         serve = self._stream(operation, handler.unary_stream, decode)
         return grpc.stream_stream_rpc_method_handler(serve, None, _bytes_or(encode))
 
-    async def _called(self, context: Context, operation: Operation) -> Call:
+    async def _called(self, context: Context, operation: Operation, *, is_stream: bool = False) -> Call:
         """Returns a call that begins, with what its caller may do. Raises RequestError."""
         call = self.calls.enter(context)
-        call.credentials, call.judgement = await self._judge(context, operation)
-        if call.judgement is not None:
-            CALLER.set(call.judgement.caller)
+        call.is_stream = is_stream
+        if operation is not _OF_GRPC:
+            await self._judge(call, operation)
         return call
 
     def _unary(self, operation: Operation, behavior: Behavior, decode: Decode, encode: Encode) -> Behavior:
+        may_wait = operation == _PULL
+
         async def serve(_: object, context: Context) -> bytes:
             call = await self._called(context, operation)
             request = decode(await _read_one(context))
-            admit(operation, request, call)
+            call.verify()
+            if not (is_probe := _is_unprivileged_probe(operation, request, call)):
+                admit(operation, request, call)
             if operation.is_audited:
                 await self._audit(operation, request)
-            answer = encode(await behavior(request, context))
-            if len(answer) > SMALL_ANSWER_BYTES and not call.hold(len(answer)):
+                call.verify()
+            if may_wait:
+                self.calls.streams.add(call)
+            try:
+                response = await behavior(request, context)
+            except RequestError as error:
+                if error.applied == "no":
+                    call.verify()  # an error may disclose state too
+                raise
+            finally:
+                self.calls.streams.discard(call)
+            if not operation.changes_state:
+                call.verify()
+            if is_probe:
+                response.ClearField("kv")
+            if call.is_end_user:
+                redact(response, context)
+            answer = encode(response)
+            if len(answer) > CARRIED_ANSWER_BYTES and not call.hold(_charge(answer, context)):
                 raise _not_kept(call, reads_only=not operation.changes_state)
             return answer
 
@@ -212,9 +260,10 @@ class Gate(grpc.GenericRpcHandler):
 
         async def serve(_: object, context: Context) -> None:
             try:
-                call = await self._called(context, operation)
+                call = await self._called(context, operation, is_stream=True)
                 self.calls.streams.add(call)
                 request = decode(await _read_one(context))
+                call.verify()
                 admit(operation, request, call, 1 if operation.access else 0)  # else its parts count
             except RequestError as refusal:
                 raise _unread(refusal) from None
@@ -230,13 +279,21 @@ class Gate(grpc.GenericRpcHandler):
 
         async def serve(requests: Any, context: Context) -> None:
             try:
-                call = await self._called(context, operation)
+                call = await self._called(context, operation, is_stream=True)
                 _enter(operation, None, call)
             except RequestError as refusal:
                 raise _unread(refusal) from None
             self.calls.streams.add(call)
             await _send_headers(context)
-            await _answer(behavior(requests, context), context)
+            if operation == _PIPELINE:  # verifies each batch itself, and counts those in flight
+                await behavior(requests, context)
+                return
+            try:
+                await _answer(behavior(_VerifiedRequests(requests, call), context), context)
+            except RequestError as error:
+                if operation.changes_state and error.reason.code in _INTERRUPTIONS:
+                    raise error.in_doubt() from None  # acknowledgements or renewals may be unconfirmed
+                raise
 
         return self._answering_errors(operation.name, serve, is_timed=False)
 
@@ -264,11 +321,11 @@ class Gate(grpc.GenericRpcHandler):
                     if (call := CALL.get(None)) is None or call.ended_by is None:
                         raise
                     outcome = call.ended_by.reason.name
-                    status = to_status(call.ended_by)
+                    status = _final_status(call.ended_by)
                 except Exception as error:  # noqa: BLE001 - whatever it is, its text must not reach the client
                     failure = request_error_of(error, self._on_storage_error, name)
                     outcome = failure.reason.name
-                    status = to_status(failure)
+                    status = _final_status(failure)
                     error.__traceback__ = error.__context__ = None
                 await context.abort(status.code, status.details, status.trailing_metadata)
             except grpc.aio.AbortError as aborted:
@@ -279,6 +336,37 @@ class Gate(grpc.GenericRpcHandler):
                 meter.end(outcome, running)
 
         return letting_go
+
+
+class _VerifiedRequests:
+    """The requests of a stream, for as long as its credentials are valid."""
+
+    __slots__ = ("_call", "_requests")
+
+    def __init__(self, requests: AsyncIterator[Message], call: Call) -> None:
+        self._requests = aiter(requests)
+        self._call = call
+
+    def __aiter__(self) -> _VerifiedRequests:
+        return self
+
+    async def __anext__(self) -> Message:
+        request = await anext(self._requests)
+        self._call.verify()
+        return request
+
+
+def _final_status(error: RequestError) -> grpc.Status:
+    """Returns the status that ends the running call. With results outstanding, the outcome is unknown."""
+    call = CALL.get(None)
+    is_in_doubt = call is not None and call.in_flight and call.task is asyncio.current_task()
+    return to_status(visible_error(error.in_doubt() if is_in_doubt else error))
+
+
+def _charge(answer: bytes, context: object) -> int:
+    """Returns the bytes that a response is charged. HTTP/2's stream limit bounds the number of small
+    responses, except for those of carried calls."""
+    return max(len(answer), SMALL_ANSWER_BYTES + 1) if isinstance(context, CarriedContext) else len(answer)
 
 
 def _unread(refusal: RequestError) -> RequestError:
@@ -305,6 +393,7 @@ async def _answer(answering: Any, context: Context) -> None:
     """Lets a handler answer: it writes by itself, or generates what is to be written."""
     if inspect.isasyncgen(answering):
         async for response in answering:
+            CALL.get().verify()
             await context.write(response)
     else:
         await answering

@@ -11,10 +11,14 @@ import jwt
 KEYS_MAX = 10
 RSA_BITS_MIN = 2_048
 ALGORITHMS = ("ES256", "EdDSA", "RS256")
+INPUT_BYTES_MAX = 64 << 10
+STORED_BYTES_MAX = 16 << 10
+_MEMBERS = ("kid", "kty", "alg", "crv", "x", "y", "n", "e")
+"""The members of a key that verification needs."""
 
 
 class SigningKey(NamedTuple):
-    """The public half of one."""
+    """A public key that verifies signatures."""
 
     key_id: str
     algorithm: str
@@ -22,37 +26,52 @@ class SigningKey(NamedTuple):
 
 
 def keys_of(jwks: str) -> Iterator[SigningKey]:
-    """Yields the keys of a set that was checked."""
-    for each in json.loads(jwks)["keys"]:
-        key = jwt.PyJWK(each)
-        yield SigningKey(each["kid"], key.algorithm_name, key.key)
+    """Yields the signing keys of a stored set, which is empty until its first download."""
+    for each in json.loads(jwks)["keys"] if jwks else ():
+        if _problem_of(each) is None:  # earlier releases stored encryption keys too
+            key = jwt.PyJWK(each)
+            yield SigningKey(each["kid"], key.algorithm_name, key.key)
 
 
-def check_jwks(jwks: str) -> str | None:
-    """Returns what is wrong with a set, without a word of it; None: nothing."""
+def normalize(jwks: str) -> str:
+    """Returns the set to store: only usable signing keys, which nodes of every release can read.
+
+    Raises ValueError, whose message quotes nothing from the set."""
+    jwks = jwks.removeprefix("\ufeff")
     try:
         found = json.loads(jwks)["keys"]
     except (ValueError, TypeError, KeyError, RecursionError):
-        return 'is no JSON Web Key Set: {"keys": [...]}'
-    if not isinstance(found, list) or not 1 <= len(found) <= KEYS_MAX:
-        return f"has to hold 1 to {KEYS_MAX} keys"
-    problem = next(filter(None, map(_problem_of, found)), None)
-    if problem is None and len({each["kid"] for each in found}) < len(found):
-        return "has two keys with the same kid"
-    return problem
+        raise ValueError('is no JSON Web Key Set: {"keys": [...]}') from None
+    if not isinstance(found, list) or not found:
+        raise ValueError(f"must have 1 to {KEYS_MAX} keys")
+    if any(isinstance(key, dict) and ("d" in key or "k" in key) for key in found):
+        raise ValueError("has a private key: keep it where tokens are signed, and give the public one")
+    usable = [key for key in found if _problem_of(key) is None]
+    if not usable:
+        raise ValueError(f"has no usable signing key; the first is {_problem_of(found[0])}")
+    if len(usable) > KEYS_MAX:
+        raise ValueError(f"must have 1 to {KEYS_MAX} keys for signing")
+    if len({key["kid"] for key in usable}) < len(usable):
+        raise ValueError("has two keys with the same kid")
+    if len(usable) < len(found) or len(jwks.encode()) > STORED_BYTES_MAX:
+        jwks = json.dumps({"keys": [{name: key[name] for name in _MEMBERS if name in key} for key in usable]})
+    if len(jwks.encode()) > STORED_BYTES_MAX:
+        raise ValueError(f"has more than {STORED_BYTES_MAX:,} bytes of signing keys")
+    return jwks
 
 
 def _problem_of(key: Any) -> str | None:
     if not isinstance(key, dict) or not isinstance(key.get("kid"), str) or not key["kid"]:
-        return "has a key without a kid"
-    if "d" in key or "k" in key:
-        return "has a private key: keep it where tokens are signed, and give the public one"
+        return "a key without a kid"
+    operations = key.get("key_ops")
+    if key.get("use") not in (None, "sig") or (isinstance(operations, list) and "verify" not in operations):
+        return "a key that is not for signatures"
     try:
         read = jwt.PyJWK(key)
-    except (jwt.PyJWTError, ValueError, TypeError):
-        return "has a key that cannot be read"
+    except (jwt.PyJWTError, ValueError, TypeError, KeyError, NotImplementedError):
+        return "a key that cannot be read"
     if read.algorithm_name not in ALGORITHMS:
-        return f"has a key that is for none of {', '.join(ALGORITHMS)}"
+        return f"a key that is for none of {', '.join(ALGORITHMS)}"
     if read.algorithm_name == "RS256" and read.key.key_size < RSA_BITS_MIN:
-        return f"has an RSA key of less than {RSA_BITS_MIN} bits"
+        return f"an RSA key of less than {RSA_BITS_MIN} bits"
     return None

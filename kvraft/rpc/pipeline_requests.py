@@ -15,6 +15,7 @@ from kvraft.operations import operations
 from kvraft.rpc import gate, rules
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.kv_requests import check_key
+from kvraft.rpc.redaction import visible_error
 from kvraft.rpc.rules import Write, check_count, check_request_size, invalid, within
 from kvraft.rpc.users import user_requests
 from kvraft.rpc.users.message_responses import show_sent
@@ -132,7 +133,7 @@ def fill_error(message: pipeline_pb2.PipelineError, error: RequestError) -> None
     """Fills in a failure in the words of the pipeline."""
     message.code = code_number(error.reason)
     message.reason = error.reason.name
-    message.message = str(error)
+    message.message = str(visible_error(error))
     message.maybe_applied = error.applied == "unknown"
     message.retry_after_ms = error.reason.retry_after_ms
     message.field = error.field or ""

@@ -27,6 +27,7 @@ from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.gate import Gate
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.logout import wait_for_reissue
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.outbox import Outbox
 from kvraft.rpc.rules import invalid
@@ -51,13 +52,16 @@ class PipelineServicer:
         await batch_call.serve(self._gate, request, context, self._reader_timeout_s)
 
     async def Pipeline(self, requests: AsyncIterator[pipeline_pb2.PipelineRequest], context: Context) -> None:
-        outbox = Outbox()
+        call, outbox = CALL.get(), Outbox()
         reader = asyncio.create_task(self._serve(requests, outbox))
         reader.add_done_callback(lambda _: outbox.close())
         try:
             async for answer in outbox:
                 await send_held(context, answer, self._reader_timeout_s)
                 outbox.sent(answer)
+                call.in_flight -= 1
+                if call.lapse is not None and not call.in_flight:
+                    raise call.lapse_error()
             reader.result()
         finally:
             reader.cancel()
@@ -72,6 +76,7 @@ class PipelineServicer:
             try:
                 async for request in requests:
                     await outbox.window.acquire()
+                    CALL.get().in_flight += 1
                     under_way.create_task(self._answer(request, outbox))
             except RequestError as error:
                 failure = error
@@ -108,6 +113,7 @@ class PipelineServicer:
         outbox.put(answer)
 
     async def _write(self, batch: pipeline_pb2.WriteBatch, response: pipeline_pb2.PipelineResponse) -> int:
+        _verify_batch()
         write, freeing = pipeline_requests.write_command(batch, self._node.state)
         try:
             answer = await self._node.write(write.command, grows_state=write.grows_state, work=write.work)
@@ -115,18 +121,24 @@ class PipelineServicer:
             if error.reason is Reason.NO_SPACE:
                 refused = set(range(len(batch.commands))).difference(freeing)
                 response.error.refused_positions.extend(sorted(refused))
+            elif error.reason is Reason.CALLER_CHANGED:
+                _verify_batch()
             raise
         result = answer.result
         assert isinstance(result, ListResult), result
         pipeline_requests.write_results(response, batch.commands, result.answers)
+        if freeing:  # as every revocation is
+            await wait_for_reissue(self._node, result.answers)
         return answer.revision
 
     async def _read(
         self, batch: pipeline_pb2.ReadBatch, response: pipeline_pb2.PipelineResponse, outbox: Outbox
     ) -> int:
+        _verify_batch()
         pipeline_requests.check_reads(batch)
         await until_fresh(self._node, batch.consistency, batch.min_revision)
         await outbox.until_room()
+        _verify_batch()
         # Nothing is awaited from here on: all values are of one revision.
         state_get, add = self._node.state.get, response.values.add
         bytes_left = pipeline_requests.RESPONSE_BYTES_MAX
@@ -143,6 +155,17 @@ class PipelineServicer:
                 kv.key, kv.value = key, row[HEADER.size :]
                 kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row)
         return self._node.revision
+
+
+def _verify_batch() -> None:
+    """Refuses one batch if the stream's credentials have lapsed. Other batches still get their results."""
+    call = CALL.get()
+    try:
+        call.verify()
+    except RequestError:
+        # Retryable if there was a token: the client may open its next stream with a newer one.
+        is_anonymous = call.lapse is not None and call.lapse.reason is Reason.CREDENTIALS_MISSING
+        raise RequestError.of(Reason.CREDENTIALS_MISSING if is_anonymous else Reason.CALLER_CHANGED) from None
 
 
 def _not_kept(

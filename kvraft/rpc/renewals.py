@@ -8,8 +8,10 @@ from collections.abc import Sequence
 
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine.caller import NOBODY
 from kvraft.machine.results import Answer, RenewLeasesResult
 from kvraft.node.serving import Serving
+from kvraft.node.sharing import CALLER
 
 GATHER_S = 0.010
 LEASES_MAX = 10_000
@@ -54,6 +56,7 @@ class Renewals:
     async def _propose(self, gathering: _LeasesToRenew) -> tuple[int, dict[int, int]] | RequestError:
         """Proposes the renewals that were gathered. An error is returned, not raised, for perhaps nobody
         waits for it any more."""
+        CALLER.set(NOBODY)  # revoking the first caller must not fail the renewals of the others
         await asyncio.sleep(GATHER_S)
         if self._gathering is gathering:
             self._gathering = None

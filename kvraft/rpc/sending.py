@@ -9,6 +9,8 @@ from google.protobuf.message import Message
 
 from kvraft import errors
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.redaction import redact
+from kvraft.v1 import message_pb2
 
 READER_TIMEOUT_S = 30.0
 """How long an answer waits for a caller that does not read. Streams pin pages of the state meanwhile."""
@@ -18,12 +20,24 @@ async def send(
     context: grpc.aio.ServicerContext[Message, Message], message: Message, reader_timeout_s: float
 ) -> None:
     """Waits until the message is taken. Raises RequestError: SLOW_READER after `reader_timeout_s`, OVERLOADED
-    if there is no room to keep it until then; CancelledError if there is nobody to answer any more."""
-    answer = message.SerializeToString()
+    if there is no room to keep it until then, RIGHTS_CHANGED if the credentials have lapsed; CancelledError
+    if there is nobody to answer any more."""
     call = CALL.get()
+    if call.is_lapsed() and not _only_closes(message):
+        raise call.lapse_error()
+    if call.is_end_user:
+        redact(message, context)
+    answer = message.SerializeToString()
     if not call.hold(len(answer)):
         raise errors.overloaded(call.refusal())
     await send_held(context, answer, reader_timeout_s)
+
+
+def _only_closes(message: Message) -> bool:
+    """Returns whether a frame carries nothing but the reasons why attachments were closed."""
+    return isinstance(message, message_pb2.ReceiveMessagesResponse) and all(
+        event.HasField("closed") for event in message.events
+    )
 
 
 async def send_held(

@@ -23,9 +23,10 @@ from kvraft.rpc import (
     txn_responses,
 )
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.logout import wait_for_reissue
 from kvraft.rpc.rules import Write
 from kvraft.rpc.users import user_requests
-from kvraft.v1 import kv_pb2, lease_pb2, user_data_pb2
+from kvraft.v1 import kv_pb2, lease_pb2, session_pb2, user_data_pb2
 
 
 class Translation(NamedTuple):
@@ -72,4 +73,6 @@ class Writes:
         answer = await self._node.write(write.command, grows_state=write.grows_state, work=write.work)
         response: Any = translation.to_response(request, answer.result)
         response.header.CopyFrom(self._headers.at(response.header.revision or answer.revision))
+        if type(request) is session_pb2.RevokeSessionsRequest:
+            await wait_for_reissue(self._node, [answer])
         return response

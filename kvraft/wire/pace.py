@@ -15,7 +15,7 @@ from kvraft.reasons import Reason
 class Pace:
     """That of one caller at one node."""
 
-    __slots__ = ("_clock_s", "_left", "_looked_s", "per_second")
+    __slots__ = ("__weakref__", "_clock_s", "_left", "_looked_s", "per_second")
 
     def __init__(self, per_second: int, clock_s: Callable[[], float] = time.monotonic) -> None:
         self.per_second = per_second

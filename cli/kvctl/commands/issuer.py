@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,15 +14,21 @@ from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each
 from kvctl.parameters import operations_option
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft import text_files
 
 if TYPE_CHECKING:
-    from kvraft.client import Issuer
+    from kvraft.client import Issuer, SyncClient
+
+DOWNLOAD_WAIT_S = 12.0
 
 _COLUMNS: Columns[Issuer] = {
     "ISSUER": lambda each: each.name,
     "AUDIENCE": lambda each: each.audience,
-    "KEYS": lambda each: " ".join(key["kid"] for key in json.loads(each.jwks)["keys"]),
+    "KEYS": lambda each: (
+        " ".join(key["kid"] for key in json.loads(each.jwks)["keys"]) if each.jwks else "none"
+    ),
     "OPERATIONS/S": lambda each: each.operations_per_second or "any",
+    "JWKS URL": lambda each: each.jwks_url or "-",
 }
 
 
@@ -29,7 +36,7 @@ _COLUMNS: Columns[Issuer] = {
 def issuer() -> None:
     """Let end users in who show a token (JWT) of your login service.
 
-    Each may do what is theirs, and nothing else. The cluster has the public keys, and fetches none.
+    Each may do what is theirs, and nothing else. Public keys come from a file or a JWKS URL.
 
     \b
     kvctl issuer set https://login.example.com jwks.json --audience chat
@@ -51,24 +58,66 @@ def list_(settings: Settings) -> None:
 
 @issuer.command("set", cls=Command)
 @click.argument("name")
-@click.argument("file", metavar="JWKS_FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--audience", required=True, metavar="NAME", help="What has to stand in 'aud'.")
+@click.argument(
+    "file",
+    metavar="[JWKS_FILE]",
+    required=False,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+)
+@click.option(
+    "--audience", required=True, metavar="NAME", help="Required value of the tokens' audience claim."
+)
+@click.option(
+    "--audience-claim", default="", metavar="CLAIM", help="Claim that holds the audience (default: aud)."
+)
+@click.option(
+    "--jwks-url", default="", metavar="URL", help="HTTPS URL from which the nodes refresh the keys."
+)
 @operations_option
 @pass_settings
-def set_(settings: Settings, *, name: str, file: Path, audience: str, operations: int) -> None:
-    """Let users in for whom an issuer has signed, or replace its public keys.
+def set_(
+    settings: Settings,
+    *,
+    name: str,
+    file: Path | None,
+    audience: str,
+    audience_claim: str,
+    jwks_url: str,
+    operations: int,
+) -> None:
+    """Trust a JWT issuer, or replace its keys and settings.
 
-    NAME is what stands in 'iss' of its tokens. To change keys, first give the file with both, then sign with
-    the new one, then give the new one alone.
+    NAME is the 'iss' claim of its tokens. Give JWKS_FILE, --jwks-url, or both. To rotate keys by file, set
+    both keys, sign with the new one, then set the new one alone.
 
     \b
     kvctl issuer set https://login.example.com jwks.json --audience chat
     """
+    if file is None and not jwks_url:
+        raise click.UsageError("give JWKS_FILE or --jwks-url")
     with connect(settings) as client:
         header = client.auth.update_issuer(
-            name, file.read_text(), audience=audience, operations_per_second=operations
+            name,
+            text_files.read_text(file) if file else "",
+            audience=audience,
+            operations_per_second=operations,
+            jwks_url=jwks_url,
+            audience_claim=audience_claim,
         )
+        if file is None:
+            _wait_for_keys(client, name)
     show(settings, header, f"{name} signs for {audience}")
+
+
+def _wait_for_keys(client: SyncClient, name: str) -> None:
+    deadline_s = time.monotonic() + DOWNLOAD_WAIT_S
+    while not any(each.name == name and each.jwks for each in client.auth.get().issuers):
+        if time.monotonic() > deadline_s:
+            raise click.ClickException(
+                "the issuer was saved, but no keys have been downloaded; the leader keeps trying and logs "
+                "the cause as 'JWKS refresh failed'"
+            )
+        time.sleep(0.2)
 
 
 @issuer.command(cls=Command)

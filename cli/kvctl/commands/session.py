@@ -109,6 +109,7 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Log a user out everywhere, or one device.
 
     Closes the sessions, and prints the time up to which tokens are not accepted any more. Queues are kept.
+    If a JWT issuer is configured, the user or device need not be registered.
 
     \b
     kvctl session revoke alice

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from kvraft import levels
 from kvraft.errors import RequestError
 from kvraft.limits import GRANTS_MAX, NAME_BYTES_MAX, PRINCIPAL_ROLES_MAX, USER_ID_BYTES_MAX
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth import BUILT_IN
+from kvraft.rpc.calls import CALL
 from kvraft.rpc.kv_requests import check_range
 from kvraft.rpc.rules import check_count, invalid, within
 from kvraft.rpc.users.checks import check_bytes, check_id, check_new_id
@@ -15,7 +17,9 @@ from kvraft.v1 import auth_pb2, operation_pb2
 NOTE_BYTES_MAX = 256
 DIGEST_BYTES = 32
 ISSUER_BYTES_MAX = 256
-JWKS_BYTES_MAX = 16 << 10
+URL_BYTES_MAX = 2_048
+ISSUER_OPTIONS_LEVEL = 2
+"""The feature level of `jwks_url`, `audience_claim` and `expected`."""
 _ACCESSES = (operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE, operation_pb2.ACCESS_ADMIN)
 _RESOURCES = (
     operation_pb2.RESOURCE_CLUSTER,
@@ -57,16 +61,31 @@ def check_create_token(request: auth_pb2.CreateTokenRequest) -> None:
 
 
 def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
-    """Checks an UpdateIssuer."""
+    """Checks an UpdateIssuer, and reduces its key set to the usable signing keys."""
+    from kvraft.rpc import jwks, jwks_download  # they import the cryptography libraries
+
     issuer = request.issuer
     check_id("issuer.name", issuer.name, ISSUER_BYTES_MAX)
     check_new_id("issuer.name", issuer.name)
     check_id("issuer.audience", issuer.audience, ISSUER_BYTES_MAX)
-    check_bytes("issuer.jwks", issuer.jwks, JWKS_BYTES_MAX)
-    from kvraft.rpc.jwks import check_jwks  # with it comes all that a signature needs
-
-    if (problem := check_jwks(issuer.jwks)) is not None:
-        raise invalid("issuer.jwks", problem)
+    check_bytes("issuer.jwks", issuer.jwks, jwks.INPUT_BYTES_MAX)
+    check_bytes("issuer.jwks_url", issuer.jwks_url, URL_BYTES_MAX)
+    if issuer.audience_claim:
+        check_id("issuer.audience_claim", issuer.audience_claim, ISSUER_BYTES_MAX)
+    if issuer.jwks_url or issuer.audience_claim or request.HasField("expected"):
+        call = CALL.get(None)  # None for a forwarded command, which its first node has checked
+        if call is not None and call.level() < ISSUER_OPTIONS_LEVEL:
+            raise levels.too_low(ISSUER_OPTIONS_LEVEL, call.level())
+    if issuer.jwks_url:
+        try:
+            jwks_download.check_url(issuer.jwks_url)
+        except ValueError as error:
+            raise invalid("issuer.jwks_url", str(error)) from None
+    if issuer.jwks or not issuer.jwks_url:
+        try:
+            issuer.jwks = jwks.normalize(issuer.jwks)
+        except ValueError as error:
+            raise invalid("issuer.jwks", str(error)) from None
 
 
 def _check_name(field: str, name: str) -> None:

@@ -1,0 +1,86 @@
+"""Authentication of end users: verified tokens are cached, and checked for expiry and revocation on use."""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from hashlib import sha256
+from weakref import WeakValueDictionary
+
+from kvraft.machine.caller import Caller
+from kvraft.machine.users import auth, keys, revocations
+from kvraft.node.serving import Serving
+from kvraft.reasons import Reason
+from kvraft.rpc.callers import EXPIRED, Refused
+from kvraft.rpc.end_users import EndUser
+from kvraft.rpc.jwt_verifier import InvalidTokenError, JwtVerifier, UnknownKeyError
+from kvraft.v1 import auth_pb2
+from kvraft.wire.pace import Pace
+
+TOKENS_MAX = 50_000
+"""Cached by digest, so the size of an entry does not depend on the length of its token."""
+
+
+class JwtCache:
+    """The end users of one node."""
+
+    def __init__(self, node: Serving) -> None:
+        self._node = node
+        self._verifier = JwtVerifier()
+        self._auth_revision = 0
+        self._users: OrderedDict[bytes, EndUser] = OrderedDict()
+        """Least recently used first."""
+        self._paces: WeakValueDictionary[tuple[str, int], Pace] = WeakValueDictionary()
+
+    def configure(self, auth_revision: int) -> None:
+        """Reloads the issuers."""
+        self._auth_revision = auth_revision
+        self._verifier.configure(auth.rows(self._node.state, keys.ISSUERS, auth_pb2.Issuer))
+
+    def authenticate(self, token: str, known: EndUser | None = None) -> EndUser | Refused:
+        """Returns the user of a token. `known`: an earlier result for the same token."""
+        now_ms = self._node.time_ms()
+        try:
+            user = known if known is not None and known.is_trusted else self._find(token, now_ms)
+        except UnknownKeyError as error:
+            return Refused(Reason.CREDENTIALS_INVALID, str(error), may_be_new=True, issuer=error.issuer)
+        except InvalidTokenError as error:
+            return Refused(Reason.CREDENTIALS_INVALID, str(error))
+        if user.expire_ms <= now_ms:
+            return Refused(Reason.CREDENTIALS_INVALID, EXPIRED)
+        cutoff_ms, revision = revocations.cutoff(self._node.state, user.user_id, user.device_id)
+        if user.issue_ms <= cutoff_ms:
+            return Refused(Reason.SESSION_REVOKED)
+        user.caller = Caller(user.caller.name, rights_revision=max(revision, self._auth_revision))
+        return user
+
+    def _find(self, token: str, now_ms: int) -> EndUser:
+        digest = sha256(token.encode()).digest()
+        user = self._users.get(digest)
+        if user is None or not user.is_trusted:
+            user = self._users[digest] = self._verify(token, now_ms)
+        self._users.move_to_end(digest)
+        if len(self._users) > TOKENS_MAX:
+            self._users.popitem(last=False)
+        return user
+
+    def _verify(self, token: str, now_ms: int) -> EndUser:
+        # Replicated time is behind on a node that has just started or is catching up.
+        now_ms = max(now_ms, wall_clock_ms()) if not self._node.knows_all_committed else now_ms
+        claims = self._verifier.verify(token, now_ms)
+        rate = claims.key.issuer.operations_per_second
+        return EndUser(
+            self._node,
+            claims.user_id,
+            claims.device_id,
+            # If the issuer's clock is ahead, a logout must still revoke a token that is already in use.
+            issue_ms=min(claims.issue_ms, now_ms + 1),
+            expire_ms=claims.expire_ms,
+            pace=self._paces.setdefault((claims.user_id, rate), Pace(rate)) if rate else None,
+            key=claims.key,
+        )
+
+
+def wall_clock_ms() -> int:
+    """Returns this machine's Unix time."""
+    return time.time_ns() // 1_000_000

@@ -1,0 +1,158 @@
+"""Verification of end users' JWTs against the configured issuers.
+
+Keys come only from the issuers' key sets. A token never selects a key location or an algorithm.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import jwt
+
+from kvraft.errors import RequestError
+from kvraft.machine.users.revocations import TOKEN_LIFETIME_MS_MAX
+from kvraft.rpc.callers import EXPIRED, TOKEN_CHARACTERS_MAX
+from kvraft.rpc.jwks import SigningKey, keys_of
+from kvraft.rpc.users.checks import check_device_id, check_user_id
+from kvraft.v1 import auth_pb2
+
+CLOCK_SKEW_MS = 60_000
+"""How far in the future `iat` and `nbf` may be. `exp` is exact."""
+_FORBIDDEN_HEADERS = ("jwk", "jku", "x5u", "crit")
+_TIME_S_MAX = 1 << 40
+
+
+class InvalidTokenError(Exception):
+    """A token was rejected. The message is safe to log: it contains nothing from the token."""
+
+
+class UnknownKeyError(InvalidTokenError):
+    """The issuer or key is unknown, possibly because this node's copy is out of date."""
+
+    def __init__(self, message: str, issuer: str = "") -> None:
+        super().__init__(message)
+        self.issuer = issuer
+
+
+@dataclass(slots=True)
+class TrustedKey:
+    """A signing key and the settings of its issuer."""
+
+    key: SigningKey
+    issuer: auth_pb2.Issuer
+    is_trusted: bool = True
+    """False once the key or the settings have changed: its tokens must be verified again."""
+
+
+class Claims(NamedTuple):
+    """The content of a verified token."""
+
+    user_id: str
+    device_id: str
+    issue_ms: int
+    expire_ms: int
+    key: TrustedKey
+
+
+class JwtVerifier:
+    """The issuers that a node trusts."""
+
+    def __init__(self) -> None:
+        self._keys: dict[str, list[TrustedKey]] = {}
+
+    def configure(self, issuers: Iterable[auth_pb2.Issuer]) -> None:
+        """Replaces the issuers. Unchanged keys stay trusted, so their tokens stay cached."""
+        previous, self._keys = self._keys, {}
+        for issuer in issuers:
+            settings = auth_pb2.Issuer()
+            settings.CopyFrom(issuer)
+            settings.ClearField("jwks")
+            old = previous.get(issuer.name, [])
+            new = [TrustedKey(key, settings) for key in keys_of(issuer.jwks)]
+            self._keys[issuer.name] = [old.pop(old.index(each)) if each in old else each for each in new]
+        for removed in previous.values():
+            for each in removed:
+                each.is_trusted = False
+
+    def verify(self, token: str, now_ms: int) -> Claims:
+        """Returns a token's claims. The signature is checked last because it is the expensive step.
+
+        Raises InvalidTokenError."""
+        header, claims = _parse(token)
+        issue_ms, expire_ms = _validity(claims, now_ms)
+        user_id, device_id = _subject(claims)
+        for trusted in self._candidates(header, claims.get("iss")):
+            _check_audience(claims, trusted.issuer)
+            try:
+                jwt.api_jws.decode(token, trusted.key.key, algorithms=[trusted.key.algorithm])
+            except jwt.PyJWTError:
+                continue
+            return Claims(user_id, device_id, issue_ms, expire_ms, trusted)
+        raise InvalidTokenError("the token's signature is invalid")
+
+    def _candidates(self, header: dict[str, Any], issuer: object) -> list[TrustedKey]:
+        if not isinstance(issuer, str) or issuer not in self._keys:
+            raise UnknownKeyError("the token's `iss` is not a configured issuer")
+        named = [each for each in self._keys[issuer] if header.get("kid") in (None, each.key.key_id)]
+        if not named:
+            raise UnknownKeyError("the token's `kid` is not a signing key of its issuer", issuer)
+        matching = [each for each in named if each.key.algorithm == header.get("alg")]
+        if not matching:
+            raise InvalidTokenError("the token's `alg` does not match its key")
+        return matching
+
+
+def _parse(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    if len(token) > TOKEN_CHARACTERS_MAX:
+        raise InvalidTokenError(f"the token is longer than {TOKEN_CHARACTERS_MAX:,} characters")
+    try:
+        parsed = jwt.decode_complete(token, options={"verify_signature": False})
+    except (jwt.PyJWTError, ValueError, RecursionError):
+        raise InvalidTokenError("the token is not a well-formed JWT") from None
+    for name in _FORBIDDEN_HEADERS:
+        if name in parsed["header"]:
+            raise InvalidTokenError(f"the token's `{name}` header is not allowed")
+    return parsed["header"], parsed["payload"]
+
+
+def _validity(claims: dict[str, Any], now_ms: int) -> tuple[int, int]:
+    issue_ms, expire_ms = _time_ms(claims, "iat"), _time_ms(claims, "exp")
+    if expire_ms <= now_ms:
+        raise InvalidTokenError(EXPIRED)
+    if max(issue_ms, _time_ms(claims, "nbf") if "nbf" in claims else 0) > now_ms + CLOCK_SKEW_MS:
+        raise InvalidTokenError("the token's `iat` or `nbf` is in the future")
+    # The extra second admits a truncated `iat` beside a fractional `exp`.
+    if not 0 < expire_ms - issue_ms < TOKEN_LIFETIME_MS_MAX + 1_000:
+        raise InvalidTokenError("the token's `exp` must be within 24 hours after its `iat`")
+    return issue_ms, expire_ms
+
+
+def _time_ms(claims: dict[str, Any], name: str) -> int:
+    value = claims.get(name)
+    if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value < _TIME_S_MAX:
+        raise InvalidTokenError(f"the token's `{name}` is missing or not a Unix time in seconds")
+    return math.floor(value * 1_000)
+
+
+def _subject(claims: dict[str, Any]) -> tuple[str, str]:
+    user_id, device_id = claims.get("sub"), claims.get("dev", "")
+    if not isinstance(user_id, str) or not isinstance(device_id, str):
+        raise InvalidTokenError("the token's `sub` is missing, or `sub` or `dev` is not a string")
+    try:
+        (user_id + device_id).encode()  # JSON can hold unpaired surrogates
+        check_user_id("sub", user_id)
+        if device_id:
+            check_device_id("dev", device_id)
+    except (RequestError, UnicodeError):
+        raise InvalidTokenError("the token's `sub` or `dev` is not a valid ID") from None
+    return user_id, device_id
+
+
+def _check_audience(claims: dict[str, Any], issuer: auth_pb2.Issuer) -> None:
+    name = issuer.audience_claim or "aud"
+    value = claims.get(name)
+    if issuer.audience not in (value if isinstance(value, list) else [value]):
+        raise InvalidTokenError(f"the token's `{name}` does not contain the configured audience")

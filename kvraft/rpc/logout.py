@@ -1,0 +1,32 @@
+"""The delay that lets a user log in again immediately after a logout.
+
+Most issuers truncate `iat` to whole seconds, so tokens issued just before and just after a revocation look
+alike, and both must be refused. The response to the revocation is therefore held until that second is over.
+The revocation itself takes effect at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+from kvraft.machine.results import Answer, UserDataResult
+from kvraft.machine.users import revocations
+from kvraft.node.serving import Serving
+from kvraft.v1 import session_pb2
+
+MARGIN_MS = 50
+"""For an issuer whose clock is slightly behind the cluster's."""
+
+
+async def wait_for_reissue(node: Serving, answers: Iterable[Answer]) -> None:
+    """Waits until a newly issued token is not covered by any revocation among these results."""
+    times_ms = [
+        result.response.revoke_time.ToMilliseconds()
+        for answer in answers
+        if type(result := answer.result) is UserDataResult
+        and isinstance(result.response, session_pb2.RevokeSessionsResponse)
+    ]
+    if times_ms and revocations.has_issuers(node.state):
+        left_ms = min(1_000, revocations.reissue_time_ms(max(times_ms)) - node.time_ms())
+        await asyncio.sleep(max(0, left_ms + MARGIN_MS) / 1_000)
