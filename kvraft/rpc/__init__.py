@@ -22,6 +22,7 @@ log needs no code here.
     writes             requests that are one command
     *_service          what wants code of its own: reads, streams, batches
     batch_call         unary calls that come together
+    continuation       batches that need more than one log entry
     rules              what the requests of all services have in common
     *_requests         requests against their rules, and as commands
     *_responses        results as responses

@@ -25,6 +25,7 @@ from kvraft.reasons import Reason
 from kvraft.rpc import connections
 from kvraft.rpc.callers import Credentials, Judgement, LatestCredentials, Refused
 from kvraft.rpc.meters import Meters
+from kvraft.storage.interfaces import StateReader
 
 CALLS_MAX = 30_000
 """Calls and streams under way at a node, about 30 KiB each."""
@@ -53,6 +54,7 @@ class Calls:
         "level",
         "meters",
         "shut",
+        "state",
         "streams",
         "under_way",
     )
@@ -68,6 +70,8 @@ class Calls:
         """What every operation is answered just now, but for those about the node itself."""
         self.level = level
         """The feature level of the cluster."""
+        self.state: Callable[[], StateReader | None] = lambda: None
+        """Returns the node's applied state."""
         self.meters = Meters()
         self.streams: set[Call] = set()
         """Those of the calls under way that last as long as both sides like, and waiting pulls."""
@@ -215,6 +219,11 @@ class Call:
         if self.ended_by is None and self.task is not None:
             self.ended_by = error
             self.task.cancel()
+
+    @property
+    def state(self) -> StateReader | None:
+        """The node's applied state, for request checks that depend on it."""
+        return self._calls.state()
 
     def hold(self, size_bytes: int) -> bool:
         """Makes room for an answer, which counts until `release` or the end. Returns whether there was

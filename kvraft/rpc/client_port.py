@@ -58,6 +58,7 @@ class ClientPort:
             on_storage_error=node.fail,
         )
         """Where its calls enter."""
+        self.gate.calls.state = lambda: node.state
         writes = Writes(node, headers)
         rooms: dict[str, object] = {
             "KvService": KvServicer(node, headers, reader_timeout_s=reader_timeout_s),

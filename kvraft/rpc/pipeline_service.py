@@ -23,6 +23,7 @@ from kvraft.node.serving import Serving
 from kvraft.reasons import Reason
 from kvraft.rpc import batch_call, pipeline_requests
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.gate import Gate
@@ -46,6 +47,7 @@ class PipelineServicer:
         self._node = node
         self._headers = headers
         self._gate = gate
+        self._batches = BatchWriter(node)
         self._reader_timeout_s = reader_timeout_s
 
     async def BatchCall(self, request: pipeline_pb2.BatchCallRequest, context: Context) -> None:
@@ -116,7 +118,9 @@ class PipelineServicer:
         _verify_batch()
         write, freeing = pipeline_requests.write_command(batch, self._node.state)
         try:
-            answer = await self._node.write(write.command, grows_state=write.grows_state, work=write.work)
+            answer = await self._batches.write(
+                write, client_id=batch.request_id.client_id, allow_partial=batch.allow_partial
+            )
         except RequestError as error:
             if error.reason is Reason.NO_SPACE:
                 refused = set(range(len(batch.commands))).difference(freeing)

@@ -8,6 +8,7 @@ Reads look at the state of the node, as fresh as they were asked to be.
 
     *_service                          the RPCs that need code of their own
     *_requests, checks, edit_checks    the rules of requests
+    stored_ids                         existing IDs that would be refused as new ones
     message_responses                  what senders are told, and how queues are shown
     queue_pages                        lists of queues and dead letters
     receive_service, pulling           messages for devices: streamed, or asked for

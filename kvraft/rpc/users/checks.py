@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import unicodedata
+from collections.abc import Callable
+from contextvars import ContextVar
 
 from kvraft.limits import DEVICE_ID_BYTES_MAX, GROUP_ID_BYTES_MAX, USER_ID_BYTES_MAX
 from kvraft.rpc.rules import invalid
+
+IS_STORED = ContextVar[Callable[[str, str], bool]]("is_stored", default=lambda _field, _value: False)
+"""Tells `check_new_id`, by field and value, which IDs are not new."""
 
 
 def check_user_id(field: str, user_id: str) -> None:
@@ -36,8 +41,8 @@ def check_id(field: str, value: str, bytes_max: int) -> None:
 def check_new_id(field: str, value: str) -> None:
     """Raises RequestError unless an id may come into being with the request. What cannot be seen, or changes
     how the text around it is shown, would let two ids look alike and write on terminals. (The joiners are the
-    business of letters in many scripts, and of emoji.) An id that is stored already stays readable."""
-    if value.isprintable():
+    business of letters in many scripts, and of emoji.) An id that is stored already stays usable."""
+    if value.isprintable() or IS_STORED.get()(field, value):
         return
     for letter in value:
         if unicodedata.category(letter) in _UNSEEN and letter not in _JOINERS:

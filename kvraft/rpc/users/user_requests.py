@@ -7,6 +7,7 @@ applied on every node. Fields this node does not know are dropped: another versi
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from google.protobuf.message import Message
@@ -17,6 +18,7 @@ from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.operations import carried, operations
 from kvraft.rpc import gate
+from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, invalid, number, within
 from kvraft.rpc.users import (
     auth_requests,
@@ -25,7 +27,9 @@ from kvraft.rpc.users import (
     message_requests,
     prekey_requests,
     session_requests,
+    stored_ids,
 )
+from kvraft.rpc.users.checks import IS_STORED
 from kvraft.rpc.users.field_rules import check_of
 from kvraft.rpc.users.message_responses import show_sent
 from kvraft.v1 import message_pb2, user_data_pb2
@@ -91,7 +95,7 @@ def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb
         gate.admit_part(inner)
         if inner.HasField("request_id"):
             raise invalid("request_id", "is set; inside a batch the batch has the number")
-        _CHECKS[kind](inner)
+        _check(kind, inner, _is_stored)
     except RequestError as error:
         raise within(kind, error) from None
     command.CopyFrom(request)
@@ -108,7 +112,26 @@ def check_command(command: user_data_pb2.UserDataCommand) -> None:
         case "acknowledge_messages":
             message_requests.check_gathered(command.acknowledge_messages)
         case _:
-            _CHECKS[kind](getattr(command, kind))
+            # The node that received the request has looked up its IDs.
+            _check(kind, getattr(command, kind), lambda *_: True)
+
+
+def _check(kind: str, request: Any, is_stored: Callable[[Any, str, str], bool]) -> None:
+    """Raises RequestError if the request is invalid. Only one that fails at first pays for ID lookups."""
+    try:
+        _CHECKS[kind](request)
+    except RequestError:
+        before = IS_STORED.set(partial(is_stored, request))
+        try:
+            _CHECKS[kind](request)
+        finally:
+            IS_STORED.reset(before)
+
+
+def _is_stored(request: Any, field: str, value: str) -> bool:
+    call = CALL.get(None)
+    state = None if call is None else call.state
+    return state is not None and stored_ids.is_stored(state, request, field, value)
 
 
 def response_of(request: Any, result: Result) -> Message:
@@ -124,7 +147,7 @@ def response_of(request: Any, result: Result) -> Message:
 
 
 def _fill(command: user_data_pb2.UserDataCommand, kind: str, request: Message) -> None:
-    _CHECKS[kind](request)
+    _check(kind, request, _is_stored)
     filled = getattr(command, kind)
     filled.CopyFrom(request)
     filled.ClearField("request_id")
