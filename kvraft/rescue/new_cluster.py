@@ -20,6 +20,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.limits import NUMBER_MAX
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.users import revocations
 from kvraft.members import new_incarnation
 from kvraft.raft.configuration import Configuration, Member, NodeId
 from kvraft.raft.types import EntryKind, HardState, SnapshotMetadata, Standing, Term
@@ -107,6 +108,10 @@ def begin_cluster(
         # The history begins with the node that starts here.
         state.freeze(trims_history=True)
         state.flush()
+        if revocations.has_issuers(state):
+            # JWTs dated within the second of the restore are refused; none issued after it returns may be.
+            left_s = revocations.reissue_time_ms(now_us // 1_000) / 1_000 - time.time()
+            time.sleep(min(1.0, max(0.0, left_s)))
     metadata = SnapshotMetadata(index=applied.index, term=applied.term, configuration=identity.founders)
     snapshot = InstalledSnapshot(metadata=metadata, generation=generation)
     with contextlib.closing(

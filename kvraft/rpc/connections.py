@@ -10,6 +10,8 @@ import socket
 from collections.abc import Iterator
 from urllib.parse import unquote
 
+from kvraft.descriptors import open_descriptors
+
 Address = tuple[str, int]
 
 
@@ -19,8 +21,8 @@ def end(peer: str) -> bool:
     address = _address_of(peer)
     if address is None:
         return False
-    for name in os.listdir("/proc/self/fd"):
-        with contextlib.suppress(OSError), _duplicate(int(name)) as connection:
+    for descriptor in open_descriptors():
+        with contextlib.suppress(OSError), _duplicate(descriptor) as connection:
             if connection.type == socket.SOCK_STREAM and _other_end(connection) == address:
                 connection.shutdown(socket.SHUT_RDWR)
                 return True

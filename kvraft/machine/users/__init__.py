@@ -20,6 +20,7 @@ Where things are
     letters     what a command does to others than its owner
     sends, bodies, sent                 a message on its way into queues, and the memory for duplicates
     queues, open_queue                  a queue as it is read, and while a command changes it
+    sequences, collapse_keys            a new queue's first number; the messages a collapse key replaces
     queue_rows                          how it is written
     acknowledgements, receipts          what a device has, and what its senders are told
     dead_letters, purges                what cannot be handled, and what is not wanted

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from kvraft.machine import work
-from kvraft.machine.users import due_index, keys, queues, sent
+from kvraft.machine.users import due_index, keys, queues, revocations, sent
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.space import UserSpace
@@ -32,7 +32,9 @@ _SCAN_WORK = 30
 def exists(state: StateReader, clock_ms: int) -> bool:
     """Returns whether there is anything to do."""
     first = next(due_index.until(state, clock_ms), None)
-    return first is not None or sent.has_forgettable(state, clock_ms)
+    return (
+        first is not None or sent.has_forgettable(state, clock_ms) or revocations.has_expired(state, clock_ms)
+    )
 
 
 def work_ahead(space: UserSpace) -> int:
@@ -50,6 +52,7 @@ def do(space: UserSpace) -> Iterator[int]:
         budget -= 1 + _do(space, OpenQueue(space, user_id, device_id), budget)
         yield _SCAN_WORK
     sent.forget(space, SENT_AT_ONCE_MAX)
+    revocations.sweep(space)
 
 
 def _do(space: UserSpace, queue: OpenQueue, budget: int) -> int:

@@ -73,5 +73,5 @@ def test_a_clock_that_was_ahead_erases_nobody(tmp_path: Path) -> None:
 
 def test_what_is_no_text_is_refused(tmp_path: Path) -> None:
     (tmp_path / "list").write_bytes(b"\x80\xff\x00")
-    with pytest.raises(BackupError, match="line 1 of"):
+    with pytest.raises(BackupError, match="line 1: invalid byte"):
         erased_after(tmp_path / "list", backup(0))

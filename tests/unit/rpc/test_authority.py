@@ -13,7 +13,8 @@ from kvraft.machine.users import keys
 from kvraft.operations import operations
 from kvraft.reasons import Reason
 from kvraft.rpc.authority import Authority, Refused
-from kvraft.rpc.calls import Calls
+from kvraft.rpc.callers import Judgement
+from kvraft.rpc.calls import Call, Calls
 from kvraft.rpc.rights import Rights
 from kvraft.v1 import auth_pb2, kv_pb2
 from tests.unit.rpc.fake_node import FakeNode
@@ -55,9 +56,16 @@ def node() -> FakeNode:
     return node
 
 
+async def judge(authority: Authority, caller: Any) -> Judgement | None:
+    call = Call(Calls(), caller.peer())
+    call.context = caller
+    await authority.judge(call, GET)
+    return call.judgement
+
+
 def judged(node: FakeNode, caller: Caller) -> str | Reason:
     """The principal, or why there is none."""
-    _, judgement = asyncio.run(Authority(node).judge(caller, GET))  # type: ignore[arg-type]
+    judgement = asyncio.run(judge(Authority(node), caller))
     assert isinstance(judgement, (Rights, Refused))
     return judgement.reason if isinstance(judgement, Refused) else judgement.principal
 
@@ -91,7 +99,7 @@ def test_a_change_counts_for_the_next_call_after_it_was_applied(node: FakeNode) 
         for is_enabled in (True, False, True):
             row = row_pb2.AuthRow(enabled=is_enabled, revision=2)
             node.state.put(keys.AUTH, row.SerializeToString(), None)
-            _, judgement = await authority.judge(Caller(certificate="bob"), GET)  # type: ignore[arg-type]
+            judgement = await judge(authority, Caller(certificate="bob"))
             told.append(None if judgement is None else judgement.caller.name)
         return told
 
@@ -105,7 +113,8 @@ def test_a_token_ends_and_so_do_the_streams_of_who_has_shown_it(node: FakeNode) 
         async def call(caller: Caller) -> None:
             call = calls.enter(caller)  # type: ignore[arg-type]
             calls.streams.add(call)
-            call.credentials, call.judgement = await authority.judge(caller, GET)  # type: ignore[arg-type]
+            call.is_stream = True
+            await authority.judge(call, GET)
             try:
                 await asyncio.Event().wait()
             except asyncio.CancelledError:
@@ -122,6 +131,7 @@ def test_a_token_ends_and_so_do_the_streams_of_who_has_shown_it(node: FakeNode) 
         authority.look(calls.streams)
         await asyncio.wait(tasks[:1])
         # Bob's rights become others.
+        node.machine.skip_to(2)
         row = auth_pb2.Principal(name="bob", roles=["viewer"]).SerializeToString()
         node.state.put(keys.principal_key("bob"), row, None)
         node.state.put(keys.AUTH, row_pb2.AuthRow(enabled=True, revision=2).SerializeToString(), None)
@@ -143,7 +153,8 @@ def test_a_stream_goes_on_with_what_its_caller_has_shown_since_over_its_connecti
         async def stream(caller: Caller) -> None:
             call = calls.enter(caller)  # type: ignore[arg-type]
             calls.streams.add(call)
-            call.credentials, call.judgement = await authority.judge(caller, GET)  # type: ignore[arg-type]
+            call.is_stream = True
+            await authority.judge(call, GET)
             try:
                 await asyncio.Event().wait()
             except asyncio.CancelledError:
@@ -154,7 +165,7 @@ def test_a_stream_goes_on_with_what_its_caller_has_shown_since_over_its_connecti
             for caller in (Caller(header="t0ken"), Caller(header="t0ken", peer=other))
         ]
         await asyncio.sleep(0)
-        await authority.judge(Caller(header="next"), GET)  # type: ignore[arg-type]
+        await judge(authority, Caller(header="next"))
         node.wall_ms = 1_000
         authority.look(calls.streams)
         await asyncio.wait(tasks[1:])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from operator import attrgetter
 from typing import Any
 
 import jwt
@@ -20,7 +21,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import keys
 from kvraft.operations import operations
 from kvraft.reasons import Reason
-from kvraft.rpc import authority, jwks
+from kvraft.rpc import authority, jwks, jwt_cache
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.callers import Refused
 from kvraft.rpc.end_users import EndUser
@@ -38,11 +39,10 @@ from kvraft.v1 import (
     session_pb2,
 )
 from tests.unit.rpc.fake_node import FakeNode
-from tests.unit.rpc.test_authority import Caller
+from tests.unit.rpc.test_authority import Caller, judge
 
 ISSUER, AUDIENCE = "https://login.example.com", "chat"
 NOW_S = 1_700_000_000
-GET = operations()[message_pb2.GetQueueRequest]
 SECRET = ec.derive_private_key(17, ec.SECP256R1())
 OTHER = ec.derive_private_key(18, ec.SECP256R1())
 
@@ -67,14 +67,7 @@ def signed(key: Any = SECRET, *, algorithm: str = "ES256", headers: Any = None, 
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PyJWT asks the time itself."""
-
-    class Now(jwt.api_jwt.datetime):
-        @classmethod
-        def now(cls, tz: Any = None) -> Any:
-            return jwt.api_jwt.datetime.fromtimestamp(NOW_S, tz)
-
-    monkeypatch.setattr(jwt.api_jwt, "datetime", Now)
+    monkeypatch.setattr(jwt_cache, "wall_clock_ms", lambda: NOW_S * 1_000)
 
 
 @pytest.fixture
@@ -95,7 +88,7 @@ def node() -> FakeNode:
 
 
 def judged(node: FakeNode, token: str, at: Authority | None = None) -> EndUser | Refused:
-    _, judgement = asyncio.run((at or Authority(node)).judge(Caller(header=f"Bearer {token}"), GET))  # type: ignore[arg-type]
+    judgement = asyncio.run(judge(at or Authority(node), Caller(header=f"Bearer {token}")))
     assert isinstance(judgement, (EndUser, Refused))
     return judgement
 
@@ -112,7 +105,7 @@ def test_a_good_token_is_its_user(node: FakeNode) -> None:
         signed(OTHER),
         signed(iss="https://other.example.com"),
         signed(aud="other"),
-        signed(exp=NOW_S - 61, iat=NOW_S - 1_000),
+        signed(exp=NOW_S, iat=NOW_S - 1_000),
         signed(iat=NOW_S + 1_000, exp=NOW_S + 2_000),
         signed(exp=NOW_S + 90_000),
         signed(sub=None),
@@ -121,6 +114,11 @@ def test_a_good_token_is_its_user(node: FakeNode) -> None:
         signed(sub="a\x00b"),
         signed(sub="a" * 65),
         signed(dev=7),
+        signed(sub="\ud800"),
+        signed(exp=float("nan")),
+        signed(nbf=NOW_S + 1_000),
+        signed(padding="x" * 10_000),
+        signed(headers={"crit": ["exp"]}),
         signed(headers={"kid": "2"}),
         signed(headers={"jku": "https://evil.example.com/keys"}),
         signed(headers={"jwk": PUBLIC}),
@@ -136,6 +134,7 @@ def test_no_other_token_is_anybody(node: FakeNode, token: str) -> None:
     refused = judged(node, token)
     assert isinstance(refused, Refused)
     assert refused.reason is Reason.CREDENTIALS_INVALID
+    assert refused.cause
 
 
 JSON = st.recursive(
@@ -168,17 +167,43 @@ def test_who_is_logged_out_needs_another_token(node: FakeNode) -> None:
     assert isinstance(judged(node, signed(iat=NOW_S + 1), authority_), EndUser)
 
 
-def test_who_shows_wrong_signatures_is_not_looked_at_for_long(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_the_failing_token_is_throttled(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     now_s = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now_s)
     authority_ = Authority(node)
+    bad = signed(iat=NOW_S - 9, exp=NOW_S - 1)
     for _ in range(authority.FAILURES_MAX):
-        judged(node, signed(OTHER), authority_)
-    assert isinstance(judged(node, signed(), authority_), Refused)
-    now_s = 101.0
+        assert judged(node, bad, authority_).reason is Reason.CREDENTIALS_INVALID
+    assert judged(node, bad, authority_).reason is Reason.RATE_LIMITED
+    assert judged(node, signed(OTHER), authority_).reason is Reason.CREDENTIALS_INVALID
     assert isinstance(judged(node, signed(), authority_), EndUser)
+    now_s = 101.0
+    assert judged(node, bad, authority_).reason is Reason.CREDENTIALS_INVALID
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"headers": {"x5t": "abc", "x5t#S256": "abc", "typ": "at+jwt", "nonce": "1"}},
+        {"iat": NOW_S - 0.25, "exp": NOW_S + 0.5},
+        {"exp": NOW_S + 86_400.5},
+        {"groups": "x" * 8_000},
+        {"aud": ["account", AUDIENCE], "jti": 7},
+    ],
+)
+def test_tokens_of_common_providers_are_accepted(node: FakeNode, changed: dict[str, Any]) -> None:
+    assert isinstance(judged(node, signed(**changed)), EndUser)
+
+
+def test_each_issuer_has_its_own_keys_and_audience_claim(node: FakeNode) -> None:
+    key_set = {"keys": [jwk(ECAlgorithm.to_jwk(OTHER.public_key())), {**PUBLIC, "kid": "2", "use": "enc"}]}
+    issuer = auth_pb2.Issuer(name="a", audience="app", audience_claim="client_id", jwks=json.dumps(key_set))
+    node.state.put(keys.issuer_key("a"), issuer.SerializeToString(), None)
+    for token in (signed(), signed(OTHER, iss="a", aud=None, client_id="app")):
+        assert isinstance(judged(node, token), EndUser)
+    assert "client_id" in judged(node, signed(OTHER, iss="a", aud="app")).cause
+    assert "signature" in judged(node, signed(iss="a", client_id="app")).cause
+    assert "kid" in judged(node, signed(iss="a", client_id="app", headers={"kid": "2"})).cause
 
 
 def may(node: FakeNode, request: Message, *, device: str = "") -> bool:
@@ -207,14 +232,14 @@ def sent(sender: str, **more: Any) -> message_pb2.SendMessageRequest:
         (message_pb2.ListQueuesRequest(), False),
         (sent("ann"), True),
         (sent("bob"), False),
-        (sent(""), False),
+        (sent(""), True),
         (sent("ann", view=SERVICE_VIEW), False),
         (contact_pb2.BlockUserRequest(user_id="ann", blocked_id="bob"), True),
         (contact_pb2.BlockUserRequest(user_id="bob", blocked_id="ann"), False),
         (group_pb2.CreateGroupRequest(owner_id="ann"), True),
         (group_pb2.CreateGroupRequest(owner_id="bob"), False),
         (group_pb2.DeleteGroupRequest(group_id="hikers", actor_id="ann"), True),
-        (group_pb2.DeleteGroupRequest(group_id="hikers"), False),
+        (group_pb2.DeleteGroupRequest(group_id="hikers", actor_id="bob"), False),
         (group_pb2.GetGroupRequest(group_id="hikers"), True),
         (group_pb2.GetGroupRequest(group_id="others"), False),
         (session_pb2.GetPresenceRequest(user_ids=["bob"], viewer_id="ann"), True),
@@ -223,12 +248,13 @@ def sent(sender: str, **more: Any) -> message_pb2.SendMessageRequest:
         (session_pb2.WatchSessionsRequest(lease_id=7), False),
         (session_pb2.ListDevicesRequest(user_id="bob"), False),
         (prekey_pb2.TakePrekeysRequest(user_id="bob", actor_id="ann"), True),
-        (prekey_pb2.TakePrekeysRequest(user_id="bob"), False),
+        (prekey_pb2.TakePrekeysRequest(user_id="bob", actor_id="bob"), False),
         (lease_pb2.GrantLeaseRequest(), True),
         (lease_pb2.ListLeasesRequest(), False),
         (client_pb2.RegisterClientRequest(), True),
         (kv_pb2.GetRequest(key=b"ann"), False),
         (cluster_pb2.StatusRequest(), True),
+        (cluster_pb2.HashLogRequest(), False),
         (cluster_pb2.RemoveMemberRequest(), False),
         (auth_pb2.GetAuthRequest(), False),
     ],
@@ -246,13 +272,31 @@ def test_a_token_for_a_device_is_for_no_other(node: FakeNode) -> None:
     assert not may(node, from_phone, device="laptop")
 
 
+def test_an_omitted_device_never_means_another_device(node: FakeNode) -> None:
+    assert not may(node, session_pb2.RevokeSessionsRequest(user_id="ann"), device="phone")
+    for kind in operations():
+        if "device_id" in kind.DESCRIPTOR.fields_by_name:
+            request = kind(user_id="ann")
+            assert not may(node, request, device="phone") or request.device_id == "phone"
+
+
+def test_every_omitted_actor_is_the_subject(node: FakeNode) -> None:
+    for kind, operation in operations().items():
+        for path in operation.actors:
+            assert may(node, request := kind())
+            assert attrgetter(path)(request) == "ann"
+
+
 def test_nobody_administers_or_asks_for_what_names_nobody(node: FakeNode) -> None:
     """Of the whole contract, with empty requests."""
     of_nodes = (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM)
     let_in = {
         operation.name
         for request, operation in operations().items()
-        if operation.access and operation.resource not in of_nodes and may(node, request())
+        if operation.access
+        and not operation.actors
+        and operation.resource not in of_nodes
+        and may(node, request())
     }
     held = {"GrantLease", "KeepAliveLease", "KeepAliveLeases", "RevokeLease", "GetLease"}
     assert let_in == held | {"RegisterClient", "UnregisterClient"}
@@ -280,5 +324,15 @@ ED = ed25519.Ed25519PrivateKey.from_private_bytes(b"1" * 32).public_key()
     ],
 )
 def test_key_sets(found: object, problem: str | None) -> None:
-    said = jwks.check_jwks(json.dumps(found))
-    assert said is None if problem is None else problem in (said or "")
+    text = json.dumps(found)
+    if problem is None:
+        assert jwks.normalize(text) == text
+    else:
+        with pytest.raises(ValueError, match=problem):
+            jwks.normalize(text)
+
+
+@pytest.mark.parametrize("more", [{"use": "enc", "alg": "RSA-OAEP"}, {"use": "enc"}, {"alg": "none"}])
+def test_only_signing_keys_are_stored(more: dict[str, str]) -> None:
+    text = json.dumps({"keys": [jwk(RSAAlgorithm.to_jwk(RSA), **more), PUBLIC]})
+    assert json.loads(jwks.normalize(text)) == {"keys": [PUBLIC]}

@@ -265,13 +265,18 @@ type Issuer struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// What has to stand in `aud`; 1 to 256 bytes.
 	Audience string `protobuf:"bytes,2,opt,name=audience,proto3" json:"audience,omitempty"`
-	// Its public keys, as a JSON Web Key Set (RFC 7517), at most 16 KiB: 1 to 10 keys for ES256, EdDSA
-	// or RS256, each with a `kid` of its own. Nodes never fetch any.
+	// Public keys as a JSON Web Key Set (RFC 7517) of at most 64 KiB, with 1 to 10 signing keys for
+	// ES256, EdDSA or RS256, each with a unique `kid`. Other keys are dropped. May be empty if
+	// `jwks_url` is set; keys already fetched from the same URL are then kept.
 	Jwks string `protobuf:"bytes,3,opt,name=jwks,proto3" json:"jwks,omitempty"`
 	// As that of a principal, for each user.
 	OperationsPerSecond uint32 `protobuf:"varint,4,opt,name=operations_per_second,json=operationsPerSecond,proto3" json:"operations_per_second,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// URL from which the nodes refresh `jwks`: HTTPS, or HTTP on loopback. Needs feature level 2.
+	JwksUrl string `protobuf:"bytes,5,opt,name=jwks_url,json=jwksUrl,proto3" json:"jwks_url,omitempty"`
+	// The claim that must contain `audience`, such as `client_id`; empty: `aud`. Needs feature level 2.
+	AudienceClaim string `protobuf:"bytes,6,opt,name=audience_claim,json=audienceClaim,proto3" json:"audience_claim,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Issuer) Reset() {
@@ -330,6 +335,20 @@ func (x *Issuer) GetOperationsPerSecond() uint32 {
 		return x.OperationsPerSecond
 	}
 	return 0
+}
+
+func (x *Issuer) GetJwksUrl() string {
+	if x != nil {
+		return x.JwksUrl
+	}
+	return ""
+}
+
+func (x *Issuer) GetAudienceClaim() string {
+	if x != nil {
+		return x.AudienceClaim
+	}
+	return ""
 }
 
 // What stands for a principal in the header `authorization: Bearer ...`, without its secret.
@@ -1520,7 +1539,10 @@ type UpdateIssuerRequest struct {
 	// All of it.
 	Issuer *Issuer `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	// Makes the write safe to repeat.
-	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// If set, the update fails with ISSUER_NOT_FOUND unless the stored issuer equals this one. Needs
+	// feature level 2.
+	Expected      *Issuer `protobuf:"bytes,3,opt,name=expected,proto3" json:"expected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1565,6 +1587,13 @@ func (x *UpdateIssuerRequest) GetIssuer() *Issuer {
 func (x *UpdateIssuerRequest) GetRequestId() *RequestId {
 	if x != nil {
 		return x.RequestId
+	}
+	return nil
+}
+
+func (x *UpdateIssuerRequest) GetExpected() *Issuer {
+	if x != nil {
+		return x.Expected
 	}
 	return nil
 }
@@ -1733,12 +1762,14 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\tPrincipal\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x122\n" +
-	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\x80\x01\n" +
+	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xc2\x01\n" +
 	"\x06Issuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\baudience\x18\x02 \x01(\tR\baudience\x12\x12\n" +
 	"\x04jwks\x18\x03 \x01(\tR\x04jwks\x122\n" +
-	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\"\xce\x01\n" +
+	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x19\n" +
+	"\bjwks_url\x18\x05 \x01(\tR\ajwksUrl\x12%\n" +
+	"\x0eaudience_claim\x18\x06 \x01(\tR\raudienceClaim\"\xce\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12;\n" +
@@ -1818,11 +1849,12 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"H\n" +
 	"\x13DeleteTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"u\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xa4\x01\n" +
 	"\x13UpdateIssuerRequest\x12)\n" +
 	"\x06issuer\x18\x01 \x01(\v2\x11.kvraft.v1.IssuerR\x06issuer\x123\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"I\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12-\n" +
+	"\bexpected\x18\x03 \x01(\v2\x11.kvraft.v1.IssuerR\bexpected\"I\n" +
 	"\x14UpdateIssuerResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"i\n" +
 	"\x13DeleteIssuerRequest\x12\x1d\n" +
@@ -1940,38 +1972,39 @@ var file_kvraft_v1_auth_proto_depIdxs = []int32{
 	33, // 33: kvraft.v1.DeleteTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
 	3,  // 34: kvraft.v1.UpdateIssuerRequest.issuer:type_name -> kvraft.v1.Issuer
 	34, // 35: kvraft.v1.UpdateIssuerRequest.request_id:type_name -> kvraft.v1.RequestId
-	33, // 36: kvraft.v1.UpdateIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 37: kvraft.v1.DeleteIssuerRequest.request_id:type_name -> kvraft.v1.RequestId
-	33, // 38: kvraft.v1.DeleteIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 39: kvraft.v1.AuthService.WhoAmI:input_type -> kvraft.v1.WhoAmIRequest
-	7,  // 40: kvraft.v1.AuthService.GetAuth:input_type -> kvraft.v1.GetAuthRequest
-	9,  // 41: kvraft.v1.AuthService.EnableAuth:input_type -> kvraft.v1.EnableAuthRequest
-	11, // 42: kvraft.v1.AuthService.DisableAuth:input_type -> kvraft.v1.DisableAuthRequest
-	13, // 43: kvraft.v1.AuthService.UpdateRole:input_type -> kvraft.v1.UpdateRoleRequest
-	15, // 44: kvraft.v1.AuthService.DeleteRole:input_type -> kvraft.v1.DeleteRoleRequest
-	17, // 45: kvraft.v1.AuthService.UpdatePrincipal:input_type -> kvraft.v1.UpdatePrincipalRequest
-	19, // 46: kvraft.v1.AuthService.DeletePrincipal:input_type -> kvraft.v1.DeletePrincipalRequest
-	21, // 47: kvraft.v1.AuthService.CreateToken:input_type -> kvraft.v1.CreateTokenRequest
-	23, // 48: kvraft.v1.AuthService.DeleteToken:input_type -> kvraft.v1.DeleteTokenRequest
-	25, // 49: kvraft.v1.AuthService.UpdateIssuer:input_type -> kvraft.v1.UpdateIssuerRequest
-	27, // 50: kvraft.v1.AuthService.DeleteIssuer:input_type -> kvraft.v1.DeleteIssuerRequest
-	6,  // 51: kvraft.v1.AuthService.WhoAmI:output_type -> kvraft.v1.WhoAmIResponse
-	8,  // 52: kvraft.v1.AuthService.GetAuth:output_type -> kvraft.v1.GetAuthResponse
-	10, // 53: kvraft.v1.AuthService.EnableAuth:output_type -> kvraft.v1.EnableAuthResponse
-	12, // 54: kvraft.v1.AuthService.DisableAuth:output_type -> kvraft.v1.DisableAuthResponse
-	14, // 55: kvraft.v1.AuthService.UpdateRole:output_type -> kvraft.v1.UpdateRoleResponse
-	16, // 56: kvraft.v1.AuthService.DeleteRole:output_type -> kvraft.v1.DeleteRoleResponse
-	18, // 57: kvraft.v1.AuthService.UpdatePrincipal:output_type -> kvraft.v1.UpdatePrincipalResponse
-	20, // 58: kvraft.v1.AuthService.DeletePrincipal:output_type -> kvraft.v1.DeletePrincipalResponse
-	22, // 59: kvraft.v1.AuthService.CreateToken:output_type -> kvraft.v1.CreateTokenResponse
-	24, // 60: kvraft.v1.AuthService.DeleteToken:output_type -> kvraft.v1.DeleteTokenResponse
-	26, // 61: kvraft.v1.AuthService.UpdateIssuer:output_type -> kvraft.v1.UpdateIssuerResponse
-	28, // 62: kvraft.v1.AuthService.DeleteIssuer:output_type -> kvraft.v1.DeleteIssuerResponse
-	51, // [51:63] is the sub-list for method output_type
-	39, // [39:51] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	3,  // 36: kvraft.v1.UpdateIssuerRequest.expected:type_name -> kvraft.v1.Issuer
+	33, // 37: kvraft.v1.UpdateIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 38: kvraft.v1.DeleteIssuerRequest.request_id:type_name -> kvraft.v1.RequestId
+	33, // 39: kvraft.v1.DeleteIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
+	5,  // 40: kvraft.v1.AuthService.WhoAmI:input_type -> kvraft.v1.WhoAmIRequest
+	7,  // 41: kvraft.v1.AuthService.GetAuth:input_type -> kvraft.v1.GetAuthRequest
+	9,  // 42: kvraft.v1.AuthService.EnableAuth:input_type -> kvraft.v1.EnableAuthRequest
+	11, // 43: kvraft.v1.AuthService.DisableAuth:input_type -> kvraft.v1.DisableAuthRequest
+	13, // 44: kvraft.v1.AuthService.UpdateRole:input_type -> kvraft.v1.UpdateRoleRequest
+	15, // 45: kvraft.v1.AuthService.DeleteRole:input_type -> kvraft.v1.DeleteRoleRequest
+	17, // 46: kvraft.v1.AuthService.UpdatePrincipal:input_type -> kvraft.v1.UpdatePrincipalRequest
+	19, // 47: kvraft.v1.AuthService.DeletePrincipal:input_type -> kvraft.v1.DeletePrincipalRequest
+	21, // 48: kvraft.v1.AuthService.CreateToken:input_type -> kvraft.v1.CreateTokenRequest
+	23, // 49: kvraft.v1.AuthService.DeleteToken:input_type -> kvraft.v1.DeleteTokenRequest
+	25, // 50: kvraft.v1.AuthService.UpdateIssuer:input_type -> kvraft.v1.UpdateIssuerRequest
+	27, // 51: kvraft.v1.AuthService.DeleteIssuer:input_type -> kvraft.v1.DeleteIssuerRequest
+	6,  // 52: kvraft.v1.AuthService.WhoAmI:output_type -> kvraft.v1.WhoAmIResponse
+	8,  // 53: kvraft.v1.AuthService.GetAuth:output_type -> kvraft.v1.GetAuthResponse
+	10, // 54: kvraft.v1.AuthService.EnableAuth:output_type -> kvraft.v1.EnableAuthResponse
+	12, // 55: kvraft.v1.AuthService.DisableAuth:output_type -> kvraft.v1.DisableAuthResponse
+	14, // 56: kvraft.v1.AuthService.UpdateRole:output_type -> kvraft.v1.UpdateRoleResponse
+	16, // 57: kvraft.v1.AuthService.DeleteRole:output_type -> kvraft.v1.DeleteRoleResponse
+	18, // 58: kvraft.v1.AuthService.UpdatePrincipal:output_type -> kvraft.v1.UpdatePrincipalResponse
+	20, // 59: kvraft.v1.AuthService.DeletePrincipal:output_type -> kvraft.v1.DeletePrincipalResponse
+	22, // 60: kvraft.v1.AuthService.CreateToken:output_type -> kvraft.v1.CreateTokenResponse
+	24, // 61: kvraft.v1.AuthService.DeleteToken:output_type -> kvraft.v1.DeleteTokenResponse
+	26, // 62: kvraft.v1.AuthService.UpdateIssuer:output_type -> kvraft.v1.UpdateIssuerResponse
+	28, // 63: kvraft.v1.AuthService.DeleteIssuer:output_type -> kvraft.v1.DeleteIssuerResponse
+	52, // [52:64] is the sub-list for method output_type
+	40, // [40:52] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_auth_proto_init() }

@@ -39,8 +39,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Roles, principals and their tokens; served by every node. Changes count on a node as soon as it
-// has applied them, within a second also for streams that are open.
+// Roles, principals and their tokens; served by every node. A change takes effect on a node as
+// soon as the node has applied it, also on open streams.
 type AuthServiceClient interface {
 	// Tells who calls, and what they may do.
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
@@ -203,8 +203,8 @@ func (c *authServiceClient) DeleteIssuer(ctx context.Context, in *DeleteIssuerRe
 // All implementations must embed UnimplementedAuthServiceServer
 // for forward compatibility.
 //
-// Roles, principals and their tokens; served by every node. Changes count on a node as soon as it
-// has applied them, within a second also for streams that are open.
+// Roles, principals and their tokens; served by every node. A change takes effect on a node as
+// soon as the node has applied it, also on open streams.
 type AuthServiceServer interface {
 	// Tells who calls, and what they may do.
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)

@@ -140,7 +140,10 @@ type WriteBatch struct {
 	// Makes the batch safe to repeat, as it is, with the same commands.
 	RequestId *RequestId `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// 1 to 1,000; together at most 4 MiB.
-	Commands      []*WriteCommand `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	Commands []*WriteCommand `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	// The client resends commands that fail with TOO_MUCH_WORK, so the node responds after one log entry.
+	// If unset, the node may propose them itself before it responds. Must be the same in every retry.
+	AllowPartial  bool `protobuf:"varint,3,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -187,6 +190,13 @@ func (x *WriteBatch) GetCommands() []*WriteCommand {
 		return x.Commands
 	}
 	return nil
+}
+
+func (x *WriteBatch) GetAllowPartial() bool {
+	if x != nil {
+		return x.AllowPartial
+	}
+	return false
 }
 
 // One command. The limits are those of the request of its kind; a `request_id` inside
@@ -1194,12 +1204,13 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\x05reads\x18\x03 \x01(\v2\x14.kvraft.v1.ReadBatchB\f\xaa\xbb\x18\b\n" +
 	"\x04keys\x18\x01H\x00R\x05reads\x12#\n" +
 	"\rtrace_parents\x18\x04 \x03(\tR\ftraceParentsB\a\n" +
-	"\x05batch\"v\n" +
+	"\x05batch\"\x9b\x01\n" +
 	"\n" +
 	"WriteBatch\x123\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x123\n" +
-	"\bcommands\x18\x02 \x03(\v2\x17.kvraft.v1.WriteCommandR\bcommands\"\xb3\x04\n" +
+	"\bcommands\x18\x02 \x03(\v2\x17.kvraft.v1.WriteCommandR\bcommands\x12#\n" +
+	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\"\xb3\x04\n" +
 	"\fWriteCommand\x12)\n" +
 	"\x03put\x18\x01 \x01(\v2\x15.kvraft.v1.PutRequestH\x00R\x03put\x122\n" +
 	"\x06delete\x18\x02 \x01(\v2\x18.kvraft.v1.DeleteRequestH\x00R\x06delete\x12B\n" +

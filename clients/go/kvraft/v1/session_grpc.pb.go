@@ -66,6 +66,10 @@ type SessionServiceClient interface {
 	// which tokens are not accepted any more, at the user or at that device. Streams that
 	// receive messages end with UNAUTHENTICATED and reason SESSION_REVOKED; queues are kept. An
 	// unknown user or device: NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
+	//
+	// If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2),
+	// and the response is delayed until the next whole second, so that any token issued after it is
+	// valid. Streams authenticated by a revoked JWT end with RIGHTS_CHANGED.
 	RevokeSessions(ctx context.Context, in *RevokeSessionsRequest, opts ...grpc.CallOption) (*RevokeSessionsResponse, error)
 	// Tells where a device is connected. No session: NOT_FOUND with reason SESSION_NOT_FOUND.
 	GetSession(ctx context.Context, in *GetSessionRequest, opts ...grpc.CallOption) (*GetSessionResponse, error)
@@ -226,6 +230,10 @@ type SessionServiceServer interface {
 	// which tokens are not accepted any more, at the user or at that device. Streams that
 	// receive messages end with UNAUTHENTICATED and reason SESSION_REVOKED; queues are kept. An
 	// unknown user or device: NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
+	//
+	// If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2),
+	// and the response is delayed until the next whole second, so that any token issued after it is
+	// valid. Streams authenticated by a revoked JWT end with RIGHTS_CHANGED.
 	RevokeSessions(context.Context, *RevokeSessionsRequest) (*RevokeSessionsResponse, error)
 	// Tells where a device is connected. No session: NOT_FOUND with reason SESSION_NOT_FOUND.
 	GetSession(context.Context, *GetSessionRequest) (*GetSessionResponse, error)

@@ -1,0 +1,84 @@
+"""A revocation lasts until its tokens have expired, whatever is deleted or restored."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.results import Failed
+from kvraft.machine.users import due, keys, revocations
+from tests.unit.machine.users.user_store import START_MS, TERM, UserStore
+
+PHONE = {"user_id": "cynthia", "device_id": "phone"}
+USER = {"user_id": "cynthia"}
+
+
+class Store(UserStore):
+    def __init__(self, level: int = 2) -> None:
+        super().__init__()
+        self.level = level
+        self.run(update_issuer={"issuer": {"name": "login"}})
+        self.run(register_device=PHONE)
+        self.run(register_device={**USER, "device_id": "laptop"})
+
+    def run(self, **user_data: Any) -> bool:
+        return not isinstance(self.apply(command_pb2.Command(user_data=user_data)).result, Failed)
+
+    def cutoff_ms(self, device_id: str = "phone") -> int:
+        return revocations.cutoff(self.state, "cynthia", device_id)[0]
+
+    def records(self) -> list[tuple[bytes, bytes]]:
+        return list(self.state.scan(keys.REVOCATION, keys.RESTORE_TIME))
+
+
+@pytest.mark.parametrize("revoked_at_level", [1, 2])
+@pytest.mark.parametrize("revoked", [PHONE, USER])
+@pytest.mark.parametrize("deletion", [{"remove_device": PHONE}, {"erase_user": USER}])
+def test_it_survives_deletion(revoked_at_level: int, revoked: Any, deletion: Any) -> None:
+    store = Store(revoked_at_level)
+    assert store.run(revoke_sessions=revoked)
+    store.level, store.now_ms = 2, START_MS + 5_000
+    assert store.run(**deletion)
+    assert store.run(register_device=PHONE)
+    assert store.cutoff_ms() == START_MS
+    assert store.cutoff_ms("laptop") == (START_MS if revoked is USER else 0)
+    assert not any(name in repr(store.records()) for name in PHONE.values())
+
+
+def test_level_1_is_unchanged() -> None:
+    store = Store(level=1)
+    assert not store.run(revoke_sessions={**USER, "device_id": "tablet"})
+    assert store.run(revoke_sessions=PHONE)
+    assert store.run(erase_user=USER)
+    assert not store.records()
+
+
+def test_unregistered_devices_stay_revoked_in_a_bounded_record() -> None:
+    store, numbers = Store(), range(revocations.DEVICES_MAX + 5)
+    store.run(erase_user=USER)
+    for number in numbers:
+        store.now_ms = START_MS + number
+        assert store.run(revoke_sessions={**USER, "device_id": str(number)})
+    assert all(store.cutoff_ms(str(number)) >= START_MS + number for number in numbers)
+    assert len(revocations.find(store.state, "cynthia").devices) == revocations.DEVICES_MAX
+
+
+def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
+    store = Store()
+    for store.now_ms in (START_MS, START_MS + 5):
+        store.run(revoke_sessions=PHONE)
+    store.now_ms += revocations.RETENTION_MS
+    assert not due.exists(store.state, store.now_ms)
+    store.now_ms += 1
+    assert due.exists(store.state, store.now_ms)
+    store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
+    assert not store.records()
+
+
+def test_a_restore_revokes_all_earlier_tokens() -> None:
+    store = Store()
+    begin_anew(store.state, 1_000, START_MS + 9)
+    assert store.cutoff_ms() == revocations.cutoff(store.state, "unknown", "")[0] == START_MS + 9
