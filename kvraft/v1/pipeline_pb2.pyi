@@ -24,12 +24,14 @@ class PipelineRequest(_message.Message):
     def __init__(self, tag: _Optional[int] = ..., writes: _Optional[_Union[WriteBatch, _Mapping]] = ..., reads: _Optional[_Union[ReadBatch, _Mapping]] = ..., trace_parents: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class WriteBatch(_message.Message):
-    __slots__ = ("request_id", "commands")
+    __slots__ = ("request_id", "commands", "allow_partial")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     request_id: _common_pb2.RequestId
     commands: _containers.RepeatedCompositeFieldContainer[WriteCommand]
-    def __init__(self, request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., commands: _Optional[_Iterable[_Union[WriteCommand, _Mapping]]] = ...) -> None: ...
+    allow_partial: bool
+    def __init__(self, request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., commands: _Optional[_Iterable[_Union[WriteCommand, _Mapping]]] = ..., allow_partial: _Optional[bool] = ...) -> None: ...
 
 class WriteCommand(_message.Message):
     __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data")
