@@ -58,7 +58,7 @@ _log = structlog.get_logger(__name__)
 _OPERATIONS = operations()
 _PULL = _OPERATIONS[message_pb2.PullMessagesRequest]
 _PIPELINE = _OPERATIONS[pipeline_pb2.PipelineRequest]
-_INTERRUPTIONS = ("UNAVAILABLE", "RESOURCE_EXHAUSTED")
+_SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
 _OF_GRPC = Operation(
     name="gRPC",
     owners=(),
@@ -291,7 +291,7 @@ class Gate(grpc.GenericRpcHandler):
             try:
                 await _answer(behavior(_VerifiedRequests(requests, call), context), context)
             except RequestError as error:
-                if operation.changes_state and error.reason.code in _INTERRUPTIONS:
+                if operation.changes_state and error.reason in _SEND_FAILURES:
                     raise error.in_doubt() from None  # acknowledgements or renewals may be unconfirmed
                 raise
 

@@ -13,14 +13,15 @@ from google.rpc import code_pb2, status_pb2
 from kvraft import errors
 from kvraft.authorization import CLIENT_HEADER, FIND_LEADER_HEADER
 from kvraft.rpc import calls, logout
-from kvraft.v1 import auth_pb2, cluster_pb2, kv_pb2, message_pb2, pipeline_pb2, session_pb2
+from kvraft.v1 import auth_pb2, cluster_pb2, kv_pb2, lease_pb2, message_pb2, pipeline_pb2, session_pb2
 from tests.hostile import http2
 from tests.unit.rpc.secured_port import SecuredPort, outcome, secured_port, until
 from tests.unit.rpc.test_end_users import ISSUER, NOW_S, signed
 
 PHONE = {"user_id": "ann", "device_id": "phone"}
 ANN = signed(dev="phone")
-SEND = message_pb2.SendMessageRequest(message={"message_id": "1", "sender_id": "ann", "user_id": "ann"})
+TO_ANN = {"user_id": "ann", "content_type": "CONTENT_TYPE_TEXT"}
+SEND = message_pb2.SendMessageRequest(message={"message_id": "1", "sender_id": "ann", **TO_ANN})
 PULL = message_pb2.PullMessagesRequest(**PHONE, wait={"seconds": 50})
 QUEUE = message_pb2.GetQueueRequest(**PHONE)
 ATTACH = message_pb2.ReceiveMessagesRequest(commands=[{"attach": {"attachment_id": 1, **PHONE}}])
@@ -51,9 +52,13 @@ def carried(method: str, request: Any, count: int = 1) -> pipeline_pb2.BatchCall
 
 
 async def attached(port: SecuredPort, token: str, *metadata: tuple[str, str]) -> Any:
-    stream = await port.open(token, ATTACH, *metadata)
-    while not (await stream.read()).events[-1].HasField("queue_empty"):
-        pass
+    lease = (await port.ask(token, lease_pb2.GrantLeaseRequest(ttl_ms=7_200_000))).lease
+    opened = await port.ask(token, session_pb2.OpenSessionRequest(**PHONE, lease_id=lease.lease_id))
+    attach = {"attachment_id": 1, "epoch": opened.session.epoch, **PHONE}
+    stream = await port.open(
+        token, message_pb2.ReceiveMessagesRequest(commands=[{"attach": attach}]), *metadata
+    )
+    assert (await stream.read()).events[0].attached.next_seq
     return stream
 
 
@@ -89,6 +94,9 @@ def test_open_calls_end_without_another_delivery(event: str, is_idle: bool) -> N
                 status_pb2.Status.FromString((await batch.read()).answers[0].status).code
                 == code_pb2.UNAUTHENTICATED
             )
+            if reason == "SESSION_REVOKED" and not is_idle:
+                assert [each.closed.reason for each in (await stream.read()).events] == [reason]
+                port.look()
             for call in (stream, pipeline):
                 ended = await outcome(call)
                 assert (ended.reason, ended.metadata["cause"]) == ("RIGHTS_CHANGED", reason)
@@ -251,7 +259,7 @@ def test_the_sender_defaults_to_the_subject_and_a_wrong_one_is_named() -> None:
                     lambda send: message_pb2.BatchSendMessagesRequest(requests=[send]),
                 )
             ):
-                send = message_pb2.SendMessageRequest(message={"message_id": str(number), "user_id": "ann"})
+                send = message_pb2.SendMessageRequest(message={"message_id": str(number), **TO_ANN})
                 await port.ask(ANN, route(send))
                 send.message.sender_id = "bob"
                 assert "message.sender_id must be" in str(await port.ask(ANN, route(send)))
