@@ -27,7 +27,7 @@ def put(space: UserSpace, due_ms: int, user_id: str, device_id: str) -> None:
     """Adds a queue, which is not in the index."""
     row_key = keys.due_key(due_ms, user_id, device_id)
     slot = keys.slot_of_row(row_key)
-    first_ms = _first_ms(space, slot)
+    first_ms = due_ms if _is_first(space, slot, due_ms) else _first_ms(space, slot)
     space.put(row_key, keys.NO_ROW, None)
     if first_ms is not None and first_ms <= due_ms:
         return
@@ -41,12 +41,20 @@ def delete(space: UserSpace, due_ms: int, user_id: str, device_id: str) -> None:
     row_key = keys.due_key(due_ms, user_id, device_id)
     slot = keys.slot_of_row(row_key)
     space.delete(row_key, keys.NO_ROW)
+    if not _is_first(space, slot, due_ms):
+        return
     first_ms = _first_ms(space, slot)
     if first_ms is not None and first_ms <= due_ms:
         return
     space.delete(keys.due_slot_key(due_ms, slot), keys.NO_ROW)
     if first_ms is not None:
         space.put(keys.due_slot_key(first_ms, slot), keys.NO_ROW, None)
+
+
+def _is_first(space: UserSpace, slot: int, due_ms: int) -> bool:
+    """Returns whether the slot is indexed at this time. This lookup saves a range scan for all but one of a
+    user's devices."""
+    return space.get(keys.due_slot_key(due_ms, slot)) is not None
 
 
 def _first_ms(space: UserSpace, slot: int) -> int | None:

@@ -16,6 +16,7 @@ from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.sent import Memory
 from kvraft.machine.users.space import UserSpace
+from kvraft.machine.work import QUEUE_WORK
 from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2
 
@@ -80,7 +81,7 @@ def _send_to_group(
         entry = _entry(space, request, len(accepting), times, size_bytes)
         for first in range(0, len(accepting), letters.BATCH_SIZE):
             letters.enqueue(entry, accepting[first : first + letters.BATCH_SIZE], times[0])
-            yield 0
+            yield letters.BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
     else:
         outcome = _BLOCKED if blocking else _NO_RECIPIENTS
     result = SendResult.of(outcome, space.revision, space.clock_ms, len(accepting))
