@@ -141,6 +141,7 @@ func (q *batches) newBatch(calls []*call) *batch {
 		q.sequence++
 		b.client, b.sequence = q.client, q.sequence
 		writes := &kvraftv1.WriteBatch{RequestId: &kvraftv1.RequestId{ClientId: b.client, Sequence: b.sequence}}
+		writes.AllowPartial = true
 		// The commands are encoded already: they stand where this message has its field 2.
 		var commands []byte
 		for _, each := range calls {

@@ -57,7 +57,7 @@ export class Batch {
 
 /** The commands are encoded already: they stand where this message has its own. */
 function writesOf(calls: readonly Call[], requestId: RequestId): WriteBatch {
-  const batch = create(WriteBatchSchema, { requestId });
+  const batch = create(WriteBatchSchema, { requestId, allowPartial: true });
   batch.$unknown = calls.map(({ part }) => ({
     no: WriteBatchSchema.field.commands.number,
     wireType: WireType.LengthDelimited,

@@ -139,6 +139,7 @@ class WriteBatch(Batch):
         elif keyed:
             self._request.writes.request_id.idempotency_key = os.urandom(16)
         self._has_request_id = number is not None or keyed
+        self._request.writes.allow_partial = True
         self._request.writes.commands.extend([call.command for call in calls])
         self._request.trace_parents.extend(_parents_of(calls))
 

@@ -28,7 +28,7 @@ final class Batch {
         this.sequence = sequence;
         PipelineRequest.Builder builder = PipelineRequest.newBuilder().setTag(tag);
         if (isWrite()) {
-            WriteBatch.Builder writes = builder.getWritesBuilder();
+            WriteBatch.Builder writes = builder.getWritesBuilder().setAllowPartial(true);
             calls.forEach(call -> writes.addCommands(call.command));
         } else {
             ReadBatch.Builder reads = builder.getReadsBuilder().setConsistency(calls.get(0).consistency);
