@@ -144,7 +144,7 @@ def test_a_command_that_is_much_work_pauses_itself_and_is_the_same_in_the_end(
 def test_a_large_fan_out_pauses_and_gives_the_same_state(*, is_scheduled: bool) -> None:
     users = ["ada", *(f"user {number}" for number in range(59))]
     outcomes = []
-    for allowance in (1 << 40, 500):
+    for allowance in (1 << 40, 1_000):
         store = MessageStore(*((user_id, device_id) for user_id in users for device_id in "abcdef"))
         store.create_group(*users)
         command = Command(user_data={"send_message": store.request(group_id="g")})

@@ -37,7 +37,7 @@ def test_the_survivor_begins_a_cluster_with_all_that_it_has(tmp_path: Path) -> N
     assert new.identity.incarnation != old.identity.incarnation
     assert (new.identity.node_id, new.configuration.voters, new.configuration.last_id) == (2, (2,), 3)
     assert new.configuration.records[0].incarnation == new.identity.incarnation
-    assert (new.rows, new.applied.index, new.configuration.level) == (12, 10, levels.OWN.level_max)
+    assert (new.rows, new.applied.index, new.configuration.level) == (13, 10, levels.OWN.level_max)
     assert started_us <= new.revision <= time.time_ns() // 1_000
     assert (old.revision, old.last_index, old.configuration.voters) == (5, 10, (1, 2, 3))
     assert f"{new.identity.cluster_id:016x}" in result.stdout

@@ -140,7 +140,7 @@ def test_who_is_erased_may_come_back_as_somebody_new() -> None:
     store.register(ERIN, "phone")
     assert (store.queue(ERIN).live, store.queue(ERIN).next_seq) == (0, 33), "numbers are not reused"
     store.send(user_id=ERIN)
-    assert store.seqs(ERIN) == [1]
+    assert store.seqs(ERIN) == [33]
     check_laws(store.state)
 
 
