@@ -217,6 +217,26 @@ def test_a_user_comes_in_with_what_an_issuer_has_signed(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
+def test_a_revoked_token_stays_refused_on_every_node(tmp_path: Path) -> None:
+    async def register(cluster: Cluster, node_id: int, token: str) -> None:
+        async with cluster.client(node_id, token=token) as ann:
+            await ann.sessions.register_device("ann", "phone")
+
+    async def story() -> None:
+        async with Cluster(tmp_path, auth=True) as cluster, cluster.admin() as admin:
+            old = cluster.user_token("ann", device_id="phone")
+            await register(cluster, 1, old)
+            await admin.sessions.revoke("ann", "phone")
+            new = cluster.user_token("ann", device_id="phone")
+            await admin.admin.erase_user("ann")
+            for node_id in cluster.node_ids:
+                with pytest.raises(Unauthenticated, match="SESSION_REVOKED"):
+                    await register(cluster, node_id, old)
+                await register(cluster, node_id, new)
+
+    asyncio.run(story())
+
+
 async def _rights_count(client: Client) -> bool:
     try:
         return (await client.auth.who_am_i()).enabled
