@@ -51,6 +51,8 @@ class JwtCache:
         cutoff_ms, revision = revocations.cutoff(self._node.state, user.user_id, user.device_id)
         if user.issue_ms <= cutoff_ms:
             return Refused(Reason.SESSION_REVOKED)
+        if user.issue_ms <= revocations.restore_time_ms(self._node.state):
+            return Refused(Reason.CREDENTIALS_INVALID, "the token was issued before the cluster was restored")
         user.caller = Caller(user.caller.name, rights_revision=max(revision, self._auth_revision))
         return user
 

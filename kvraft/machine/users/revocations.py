@@ -50,13 +50,16 @@ def cutoff(state: StateReader, user_id: str, device_id: str) -> tuple[int, int]:
     if stored.devices:
         wanted = digest(user_id, device_id)
         times_ms += (each.time_ms for each in stored.devices if each.digest == wanted)
-    if (restored := state.get(keys.RESTORE_TIME)) is not None:
-        times_ms += _U64.unpack(restored)
     if (found := find_user(state, user_id)) is not None:
         times_ms.append(found[0].revoke_time_ms)
         if (device := find_device(found[0], device_id)) is not None and device.HasField("revoke_time"):
             times_ms.append(device.revoke_time.ToMilliseconds())
     return max(times_ms), stored.revision
+
+
+def restore_time_ms(state: StateReader) -> int:
+    """Returns the time of the last restore, which invalidates all earlier tokens; 0 if there was none."""
+    return int.from_bytes(state.get(keys.RESTORE_TIME) or b"")
 
 
 def changed_since(state: StateReader, clock_ms: int) -> Iterator[bytes]:

@@ -18,6 +18,7 @@ from jwt.algorithms import ECAlgorithm, OKPAlgorithm, RSAAlgorithm
 
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users import keys
 from kvraft.operations import operations
 from kvraft.reasons import Reason
@@ -165,6 +166,13 @@ def test_who_is_logged_out_needs_another_token(node: FakeNode) -> None:
     assert isinstance(refused, Refused)
     assert refused.reason is Reason.SESSION_REVOKED
     assert isinstance(judged(node, signed(iat=NOW_S + 1), authority_), EndUser)
+
+
+def test_a_restore_invalidates_earlier_tokens(node: FakeNode) -> None:
+    begin_anew(node.state, 1_000, NOW_S * 1_000 - 500)
+    for user_id in ("ann", "unregistered"):
+        assert judged(node, signed(sub=user_id, iat=NOW_S - 1)).reason is Reason.CREDENTIALS_INVALID
+        assert isinstance(judged(node, signed(sub=user_id)), EndUser)
 
 
 def test_only_the_failing_token_is_throttled(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:

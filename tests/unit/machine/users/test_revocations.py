@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.results import Failed
 from kvraft.machine.users import due, keys, revocations
 from tests.unit.machine.users.user_store import START_MS, TERM, UserStore
@@ -76,9 +75,3 @@ def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
     assert due.exists(store.state, store.now_ms)
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     assert not store.records()
-
-
-def test_a_restore_revokes_all_earlier_tokens() -> None:
-    store = Store()
-    begin_anew(store.state, 1_000, START_MS + 9)
-    assert store.cutoff_ms() == revocations.cutoff(store.state, "unknown", "")[0] == START_MS + 9
