@@ -1,0 +1,235 @@
+"""Event streams, tickets and sockets with mTLS, RBAC and end users' JWTs."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPResponse
+from typing import Any
+
+import pytest
+from websockets.exceptions import ConnectionClosed, InvalidStatus
+from websockets.sync.client import ClientConnection, connect
+
+from kvraft import descriptors
+from kvraft.client import SyncClient
+from kvraft.wire.servers import CONNECTION_STREAMS_MAX
+from tests.cluster.fronts import EVENTS, Front, front
+from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
+
+pytestmark = pytest.mark.slow
+FRIEND = "https://chat.example.org"
+
+
+def bearer(token: str) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token}"}
+
+
+def inbox(user: str) -> str:
+    return f"/v1/users/{user}/devices/phone/messages"
+
+
+class Site:
+    """A secured cluster, and a gateway that knows only one follower."""
+
+    def __init__(self, cluster: Cluster, gateway: Front, service: SyncClient) -> None:
+        self.cluster, self.gateway, self.service = cluster, gateway, service
+        self.socket_url = f"ws://127.0.0.1:{gateway.port}/v1/socket"
+
+    def login(self, user: str, **options: Any) -> str:
+        self.service.sessions.register_device(user, "phone")
+        return self.cluster.user_token(user, device_id="phone", **options)
+
+    def send(self, user: str) -> None:
+        self.service.messages.send("sender", to=user, payload=b"hello")
+
+    def ticket(self, token: str) -> tuple[str, dict[str, str]]:
+        """Returns a ticket and the header with its cookie."""
+        answer = self.gateway.ask("POST", "/v1/tickets", headers=bearer(token))
+        assert answer.status == 200, answer.body
+        assert "HttpOnly; SameSite=Strict" in answer.headers["Set-Cookie"]
+        return answer.json["ticket"], {"Cookie": answer.headers["Set-Cookie"].partition(";")[0]}
+
+    @contextmanager
+    def stream(self, path: str, headers: dict[str, str]) -> Iterator[HTTPResponse]:
+        with closing(self.gateway.connection()) as connection:
+            connection.request("GET", path, headers=EVENTS | headers)
+            yield connection.getresponse()
+
+    @contextmanager
+    def socket(self, user: str, token: str) -> Iterator[ClientConnection]:
+        ask, headers = self.gateway.ask, bearer(token)
+        lease = ask("POST", "/v1/leases", {"ttlMs": 600_000}, headers).json["lease"]["leaseId"]
+        opened = ask("POST", f"/v1/users/{user}/devices/phone/session", {"leaseId": lease}, headers).json
+        attach = {"attachmentId": 1, "userId": user, "deviceId": "phone", "epoch": opened["session"]["epoch"]}
+        with connect(self.socket_url, proxy=None) as socket:
+            socket.send(json.dumps({"authorization": f"Bearer {token}", "commands": [{"attach": attach}]}))
+            receive(socket, "attached")
+            yield socket
+
+
+def next_event(stream: HTTPResponse) -> Any:
+    assert stream.status == 200, stream.read()
+    return next(json.loads(line[5:]) for line in stream if line.startswith(b"data:"))
+
+
+def receive(socket: ClientConnection, kind: str) -> Any:
+    """Returns the next event or message of a kind. No delivery or problem may precede it."""
+    while True:
+        message = json.loads(socket.recv(PATIENCE_S))
+        assert "127.0.0.1" not in str(message)
+        for each in message.get("events", [message]):
+            if kind in each:
+                return each[kind]
+            assert not each.keys() & {"delivery", "problem"}, each
+
+
+def close_code(socket: ClientConnection) -> int:
+    receive(socket, "problem")
+    with pytest.raises(ConnectionClosed) as closed:
+        socket.recv(PATIENCE_S)
+    return closed.value.rcvd.code
+
+
+def authorize(socket: ClientConnection, token: str) -> None:
+    socket.send(json.dumps({"authorization": f"Bearer {token}"}))
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with asyncio.Runner() as runner, ExitStack() as stack:
+        # An election on a starved machine would close the sockets.
+        cluster = Cluster(
+            tmp_path_factory.mktemp("site"), nodes=2, auth=True, flags=["--election-timeout-ms=3000"]
+        )
+        runner.run(cluster.__aenter__())
+        stack.callback(lambda: runner.run(cluster.__aexit__(None, None, None)))
+        follower = cluster.members[runner.run(cluster.followers())[0]].client_address
+        flags = [*tls_flags(cluster.tls), f"--allow-origin={FRIEND}", f"--timeout={PATIENCE_S}"]
+        service = SyncClient(
+            cluster.endpoints, tls=cluster.tls, token=cluster.service_token, timeout_s=PATIENCE_S
+        )
+        yield Site(cluster, stack.enter_context(front(follower, *flags)), stack.enter_context(service))
+
+
+def test_bad_credentials_get_401(site: Site) -> None:
+    expired = site.login("ann", issued_s=time.time() - 7_200)
+    for token in ("", "nonsense", "a.b.c", "é", "x" * 15_500, expired):
+        with site.stream(inbox("ann"), bearer(token)) as stream:
+            assert stream.status == 401
+            assert b"127.0.0.1" not in stream.read()
+        assert site.gateway.ask("POST", "/v1/tickets", headers=bearer(token)).status == 401
+        with connect(site.socket_url, proxy=None) as socket:
+            authorize(socket, token)
+            assert close_code(socket) == 4401
+
+
+def test_failures_do_not_affect_other_users(site: Site) -> None:
+    expired = bearer(site.login("eve", issued_s=time.time() - 7_200))
+    for number in range(50):
+        assert site.gateway.ask("GET", "/v1/me", headers=expired).status in (401, 429)
+        valid = bearer(site.cluster.user_token(f"user{number}"))
+        assert site.gateway.ask("GET", "/v1/me", headers=valid).status == 200
+
+
+def test_ticket_selects_its_cookie_and_survives_a_refresh(site: Site) -> None:
+    tickets = {user: site.ticket(site.login(user)) for user in ("bob", "cyd")}
+    jar = {"Cookie": "; ".join(cookie["Cookie"] for _, cookie in tickets.values())}
+    for user, (ticket, cookie) in tickets.items():
+        site.send(user)
+        with site.stream(f"{inbox(user)}?ticket={ticket}", jar) as stream:
+            assert next_event(stream)["message"]["userId"] == user
+        same_ticket, new_cookie = site.ticket(site.login(user))
+        assert same_ticket == ticket
+        assert new_cookie != cookie
+
+
+def test_ticket_authenticates_only_event_streams_of_trusted_origins(site: Site) -> None:
+    ticket, cookie = site.ticket(site.login("dan"))
+    url = f"{inbox('dan')}?ticket={ticket}"
+    for path, headers, status in (
+        (url, {}, 401),
+        (inbox("dan"), cookie, 401),
+        (url, cookie | {"Accept": "application/json"}, 401),
+        (f"/v1/users/dan/devices?ticket={ticket}", cookie, 406),
+        (f"{inbox('bob')}?ticket={ticket}", cookie, 403),
+        (url, cookie | {"Origin": "https://other.example.org"}, 403),
+        (url, cookie | {"Sec-Fetch-Site": "same-site"}, 403),
+        (url, cookie | {"Origin": FRIEND, "Sec-Fetch-Site": "same-site"}, 200),
+    ):
+        with site.stream(path, headers) as stream:
+            assert stream.status == status, (path, headers)
+    for path in (f"{inbox('dan')}:acknowledge", "/v1/tickets"):
+        assert site.gateway.ask("POST", f"{path}?ticket={ticket}", {}, cookie | EVENTS).status == 401
+    assert site.gateway.ask("POST", "/v1/tickets?path=/%3BDomain=example.org").status == 400
+    deleted = site.gateway.ask("DELETE", f"/v1/tickets?ticket={ticket}")
+    assert deleted.headers["Set-Cookie"].startswith(f"kvraft-{ticket}-0=; Max-Age=0")
+
+
+def test_nothing_is_delivered_after_revocation(site: Site) -> None:
+    token = site.login("fay")
+    with site.stream(inbox("fay"), bearer(token)) as stream, site.socket("fay", token) as socket:
+        assert (
+            site.gateway.ask(
+                "POST", "/v1/users/fay:revokeSessions", {}, bearer(site.cluster.service_token)
+            ).status
+            == 200
+        )
+        assert site.gateway.ask("GET", "/v1/me", headers=bearer(site.login("fay"))).status == 200
+        site.send("fay")
+        assert next_event(stream)["reason"] == "SESSION_REVOKED"
+        assert close_code(socket) == 4401
+
+
+def test_refresh_keeps_only_its_own_socket_open(site: Site) -> None:
+    with site.socket("gus", site.login("gus")) as socket, connect(site.socket_url, proxy=None) as other:
+        authorize(other, site.login("gus"))
+        site.send("gus")
+        unacknowledged = receive(socket, "delivery")
+        long, short = site.login("gus"), site.login("gus", lifetime_s=5)
+        for each, token in ((other, short), (socket, short), (socket, long)):
+            authorize(each, token)
+            assert receive(each, "authorized")["expireTime"]
+        assert close_code(other) == 4401
+        site.send("gus")
+        assert int(receive(socket, "delivery")["seq"]) == int(unacknowledged["seq"]) + 1
+
+
+@pytest.mark.parametrize(("user", "device"), [("ivy", "phone"), ("hal", "laptop"), ("hal", "")])
+def test_refresh_cannot_change_the_subject(site: Site, user: str, device: str) -> None:
+    with site.socket("hal", site.login("hal")) as socket:
+        authorize(socket, site.cluster.user_token(user, device_id=device))
+        assert close_code(socket) == 4403
+
+
+def test_service_with_a_limited_role_receives(site: Site) -> None:
+    site.login("jan")
+    with site.socket("jan", site.cluster.service_token) as socket:
+        site.send("jan")
+        assert receive(socket, "delivery")["message"]["userId"] == "jan"
+
+
+def test_origin_behind_a_proxy(site: Site) -> None:
+    origin = "https://proxy.example.org"
+    with pytest.raises(InvalidStatus) as refused:
+        connect(site.socket_url, origin=origin, proxy=None)
+    assert refused.value.response.status_code == 403
+    assert b"proxy_set_header Host" in refused.value.response.body
+    own = f"https://127.0.0.1:{site.gateway.port}"
+    for accepted, headers in ((own, {}), (FRIEND, {}), (origin, {"Sec-Fetch-Site": "same-origin"})):
+        with connect(site.socket_url, origin=accepted, additional_headers=headers, proxy=None) as socket:
+            assert socket.response.status_code == 101
+
+
+@pytest.mark.nightly
+def test_more_tokens_than_one_connection_has_streams(site: Site) -> None:
+    descriptors.raise_limit()
+    with ExitStack() as stack:
+        users = [f"idle{number}" for number in range(CONNECTION_STREAMS_MAX + 76)]
+        streams = [stack.enter_context(site.stream(inbox(user), bearer(site.login(user)))) for user in users]
+        for user, stream in zip(users[::-100], streams[::-100], strict=True):
+            site.send(user)
+            assert next_event(stream)["message"]["userId"] == user
