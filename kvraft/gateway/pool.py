@@ -14,7 +14,7 @@ from typing import Any, cast
 import grpc
 import grpc.aio
 
-from kvraft.authorization import ANONYMOUS
+from kvraft.authorization import ANONYMOUS, CLIENT_HEADER
 from kvraft.client.wire.endpoint import Endpoint, parse_endpoints
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.links import Links
@@ -24,8 +24,6 @@ from kvraft.tls.files import TlsFiles
 CALLS_PER_CONNECTION = 500
 TOKEN_CHARACTERS_MAX = 15_000
 """Keeps a call's metadata below the nodes' limit of 16 KiB."""
-CLIENT_HEADER = "kvraft-client"
-"""Identifies a client on a shared connection. A node applies a refreshed token only to its streams."""
 
 
 def new_client_id() -> str:

@@ -12,6 +12,7 @@ from contextlib import suppress
 import grpc.aio
 from grpc_health.v1 import health_pb2
 
+from kvraft.authorization import FIND_LEADER_HEADER
 from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
@@ -32,7 +33,7 @@ HEALTH_S = 0.5
 STREAMS_PER_TURN = 500
 """Consecutive streams that go to one node before the next node takes its turn."""
 
-_FIND_LEADER = ("kvraft-find-leader", "1")
+_FIND_LEADER = (FIND_LEADER_HEADER, "1")
 """Asks for the leader's address, which nodes otherwise hide from end users."""
 _HEALTH = "/grpc.health.v1.Health/Check"
 

@@ -183,6 +183,7 @@ class _Receiver:
             token, text = _split(await _heard(self._socket))
             if token is not None:
                 self._caller.allowance.take(_RECEIVE.name)
+                await call.initial_metadata()  # the node must know the stream before it can refresh it
                 verified = await self._authenticate(token)
                 expires = verified.HasField("expire_time")
                 expiry = {"expireTime": verified.expire_time.ToJsonString()} if expires else {}

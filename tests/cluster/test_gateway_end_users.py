@@ -18,7 +18,7 @@ from kvraft import descriptors
 from kvraft.client import SyncClient
 from kvraft.wire.servers import CONNECTION_STREAMS_MAX
 from tests.cluster.fronts import EVENTS, Front, front
-from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
+from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags, until
 
 pytestmark = pytest.mark.slow
 FRIEND = "https://chat.example.org"
@@ -185,14 +185,13 @@ def test_nothing_is_delivered_after_revocation(site: Site) -> None:
 
 
 def test_refresh_keeps_only_its_own_socket_open(site: Site) -> None:
-    with site.socket("gus", site.login("gus")) as socket, connect(site.socket_url, proxy=None) as other:
-        authorize(other, site.login("gus"))
+    long, short = site.login("gus"), site.login("gus", lifetime_s=8)
+    with site.socket("gus", short) as socket, connect(site.socket_url, proxy=None) as other:
+        authorize(other, short)
         site.send("gus")
         unacknowledged = receive(socket, "delivery")
-        long, short = site.login("gus"), site.login("gus", lifetime_s=5)
-        for each, token in ((other, short), (socket, short), (socket, long)):
-            authorize(each, token)
-            assert receive(each, "authorized")["expireTime"]
+        authorize(socket, long)
+        assert receive(socket, "authorized")["expireTime"]
         assert close_code(other) == 4401
         site.send("gus")
         assert int(receive(socket, "delivery")["seq"]) == int(unacknowledged["seq"]) + 1
@@ -222,6 +221,26 @@ def test_origin_behind_a_proxy(site: Site) -> None:
     for accepted, headers in ((own, {}), (FRIEND, {}), (origin, {"Sec-Fetch-Site": "same-origin"})):
         with connect(site.socket_url, origin=accepted, additional_headers=headers, proxy=None) as socket:
             assert socket.response.status_code == 101
+
+
+def test_enabling_auth_applies_to_open_streams_at_once(site: Site) -> None:
+    site.login("kim")
+    site.login("lee")
+    message = {"senderId": "ann", "userId": "lee", "contentType": "CONTENT_TYPE_TEXT", "payload": "aGk="}
+
+    def send_anonymously(message_id: str) -> int:
+        return site.gateway.ask(
+            "POST", "/v1/messages", {"message": message | {"messageId": message_id}}
+        ).status
+
+    with SyncClient(site.cluster.endpoints, tls=site.cluster.auth.admin_tls, timeout_s=PATIENCE_S) as admin:
+        admin.auth.disable()
+        until(lambda: send_anonymously("before") == 200, "auth is disabled")
+        with site.stream(inbox("kim"), {}) as stream:
+            admin.auth.enable()
+            assert send_anonymously("after") == 401
+            site.send("kim")
+            assert next_event(stream)["status"] == 401
 
 
 @pytest.mark.nightly
