@@ -230,3 +230,25 @@ def test_chat_from_another_origin(tmp_path: Path, auth: bool, host: str) -> None
             await Chat({user: await site.open(user, "socket") for user in (".", "bob")}).check()
 
     asyncio.run(story())
+
+
+@pytest.mark.nightly
+def test_chat_without_auth_survives_a_restore(tmp_path: Path) -> None:
+    """Callers without a token share a pipeline, whose registration the restored cluster does not know."""
+
+    async def story() -> None:
+        async with Cluster(tmp_path / "old") as cluster, AsyncExitStack() as stack:
+            site, backup = Site(cluster, tmp_path, stack), tmp_path / "backup.kvraft"
+            site.url = f"http://localhost:{site.page_port}/?gateway=http://localhost:{site.gateway_ports[0]}"
+            site.start_gateway(0, "--allow-origin=*")
+            site.start_pages()
+            await site.start_browser()
+            chat = Chat({"ann": await site.open("ann", "sse"), "bob": await site.open("bob", "socket")})
+            await run("kvctl", f"--endpoints={cluster.endpoints}", "backup", "create", backup)
+            await chat.check()
+            await cluster.kill(*cluster.node_ids)
+            restored, _ = await restore(backup, cluster, tmp_path / "new", "--accept-resurrection")
+            async with restored:
+                await chat.check()
+
+    asyncio.run(story())
