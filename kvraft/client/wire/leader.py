@@ -11,6 +11,7 @@ import asyncio
 import grpc.aio
 from google.protobuf.message import Message
 
+from kvraft.authorization import FIND_LEADER_HEADER
 from kvraft.client.errors import (
     KvraftError,
     PermissionDenied,
@@ -30,7 +31,7 @@ _GET_LEASE = Method("/kvraft.v1.LeaseService/GetLease", lease_pb2.GetLeaseRespon
 _STATUS = Method(
     "/kvraft.v1.ClusterService/Status",
     cluster_pb2.StatusResponse.FromString,
-    headers=(("kvraft-find-leader", "1"),),
+    headers=((FIND_LEADER_HEADER, "1"),),
 )
 """Without this header, nodes do not disclose the leader's address to end users."""
 ASK_S = 1.0
