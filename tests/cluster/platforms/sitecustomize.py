@@ -1,0 +1,50 @@
+"""Simulates macOS or Windows (SIMULATED_PLATFORM) by removing what they lack from the standard library.
+
+Python imports this module at start-up when its directory is on PYTHONPATH, so child processes inherit it.
+"""
+
+import asyncio
+import os
+import signal
+import socket
+import sys
+import time
+
+LINUX_ONLY = {
+    os: "O_DIRECT O_TMPFILE O_NOATIME fdatasync posix_fallocate posix_fadvise pipe2 sched_getaffinity",
+    socket: "TCP_KEEPIDLE TCP_USER_TIMEOUT SO_PEERCRED",
+    time: "CLOCK_BOOTTIME",
+}
+POSIX_ONLY = {
+    os: "O_CLOEXEC O_DIRECTORY O_DSYNC O_NOCTTY O_NOFOLLOW O_NONBLOCK fchmod fork register_at_fork geteuid "
+    "getuid getpgrp killpg pread pwrite statvfs sysconf tcgetpgrp",
+    signal: "SIGHUP SIGKILL SIGPIPE SIGSTOP SIGCONT SIGQUIT SIGALRM SIGUSR1 pthread_sigmask",
+    time: "CLOCK_MONOTONIC clock_gettime",
+}
+
+
+def _remove(missing):
+    for module, names in missing.items():
+        for name in names.split():
+            vars(module).pop(name, None)
+
+
+def _hide_proc(event, arguments):
+    if event in ("open", "os.listdir", "os.scandir") and str(arguments[0]).startswith("/proc/"):
+        raise FileNotFoundError(arguments[0])
+
+
+def _not_implemented(*_):
+    raise NotImplementedError
+
+
+_remove(LINUX_ONLY)
+sys.addaudithook(_hide_proc)
+_exists = os.path.exists
+os.path.exists = lambda path: not str(path).startswith("/proc/") and _exists(path)
+if os.environ["SIMULATED_PLATFORM"] == "windows":
+    import click._termui_impl  # noqa: F401 - chooses its imports by sys.platform, which is not simulated
+
+    _remove(POSIX_ONLY)
+    sys.modules.update(dict.fromkeys(("fcntl", "resource", "termios", "pwd", "grp", "uvloop")))
+    asyncio.SelectorEventLoop.add_signal_handler = _not_implemented
