@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import random
 from typing import Any
 
 from kvraft.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.caller import END_USER
-from kvraft.machine.results import Answer
+from kvraft.machine.results import Answer, Failed
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import EntryKind
 from tests.sim.history import Violation
@@ -18,14 +19,17 @@ from tests.sim.laws import Journal
 from tests.sim.timeline import SECOND_US
 
 PACE_US = SECOND_US
+_KEY = {"kid": "1", "kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}
+_ISSUER = {"name": "login", "audience": "chat", "jwks": json.dumps({"keys": [_KEY]})}
 EXPECTED = {
-    1: {"members": 2, "messages": 1, "last_seq": 2},
-    2: {"members": 1, "messages": 2, "last_seq": 3},
+    1: {"members": 2, "messages": 1, "last_seq": 2, "revoked": False},
+    2: {"members": 1, "messages": 2, "last_seq": 3, "revoked": True},
 }
 
 
 def _command(user_id: str, blocked_id: str) -> bytes:
-    """Registers a device again, collapses across senders, and adds a user to the group of someone blocked."""
+    """Revokes an unregistered device, registers it twice, collapses across senders, and adds a user to the
+    group of someone blocked."""
     phone = {"user_id": user_id, "device_id": "phone"}
 
     def send(sender_id: str) -> dict[str, Any]:
@@ -33,6 +37,8 @@ def _command(user_id: str, blocked_id: str) -> bytes:
         return {"send_message": {"message": message, "collapse_key": "k"}}
 
     steps = [
+        {"update_issuer": {"issuer": _ISSUER}},
+        {"revoke_sessions": phone},
         {"register_device": phone},
         {"register_device": phone | {"device_id": "tv"}},
         {"register_device": phone | {"user_id": blocked_id}},
@@ -87,6 +93,7 @@ class FeatureProbe:
                     "members": created.group.member_count,
                     "messages": purged.purged,
                     "last_seq": acknowledged.ack_floor,
+                    "revoked": not isinstance(answer.result.answers[1].result, Failed),
                 }
 
         submit(self._world, self._chance, command, answered)

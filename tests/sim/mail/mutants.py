@@ -133,6 +133,8 @@ MAIL_MUTANTS: tuple[tuple[str, Callable[[Patch], None]], ...] = (
     ("sequence numbers continue before level 2", _feature_from("MONOTONIC_SEQUENCES", 0)),
     ("collapse keys are private before level 2", _feature_from("SENDER_COLLAPSE_KEYS", 0)),
     ("blocks stop group adds before level 2", _feature_from("BLOCKED_INVITATIONS", 0)),
+    ("revocations are recorded before level 2", _feature_from("DURABLE_REVOCATION", 0)),
+    ("an unregistered device cannot be revoked", _feature_from("DURABLE_REVOCATION", 3)),
     ("a re-registered device reuses numbers", _feature_from("MONOTONIC_SEQUENCES", 3)),
     ("an end user collapses another's message", _feature_from("SENDER_COLLAPSE_KEYS", 3)),
     ("a blocked user adds the blocker to a group", _feature_from("BLOCKED_INVITATIONS", 3)),
