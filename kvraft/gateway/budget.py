@@ -1,6 +1,6 @@
 """One memory budget for all request bodies of a process.
 
-A body is charged from its first byte until its request ends. When the budget is exhausted, the oldest
+A body is charged as it arrives, until its request ends. When the budget is exhausted, the oldest
 unfinished uploads are refused first, so slow senders cannot starve other callers. Decoding and forwarding
 copy a body several times, so only a fraction of the buffered bytes is processed at once.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 
 from starlette.requests import ClientDisconnect
-from starlette.types import Receive
+from starlette.types import Message, Receive
 
 from kvraft.errors import RequestError, overloaded
 from kvraft.reasons import Reason
@@ -18,6 +18,8 @@ from kvraft.reasons import Reason
 BUFFERED_BYTES_MAX = 96 << 20
 SMALL_BYTES_MAX = 128 << 10
 """Bodies up to this size, which includes every single message, have a reserve and a queue of their own."""
+_UNCHARGED_BYTES_MAX = 1_024
+"""Smaller than the bookkeeping of any request, so the most frequent bodies skip the accounting."""
 
 
 class _Lane:
@@ -76,6 +78,13 @@ class Upload:
 
     async def read_all(self, size_bytes_max: int, overhead_bytes: int = 0) -> bytes:
         """Returns the whole body, of which `overhead_bytes` are framing. Raises as `fill` does."""
+        body, uncharged_max = b"", min(_UNCHARGED_BYTES_MAX, size_bytes_max)
+        while len(body) <= uncharged_max:
+            if self.is_complete:
+                return body
+            body += self._chunk_of(await self._receive())
+        self._append(body)
+        del body  # an eviction must free all of it
         if await self.fill(size_bytes_max + overhead_bytes + 1):
             raise too_large(size_bytes_max)
         body = bytes(self.buffer)
@@ -88,13 +97,13 @@ class Upload:
         Raises RequestError (OVERLOADED) and ClientDisconnect.
         """
         while not (self.buffer or self.is_complete):  # an idle stream holds nothing and is never evicted
-            await self._read()
+            self._append(self._chunk_of(await self._receive()))
         if len(self.buffer) < size_bytes and not self.is_complete:
             try:
                 async with asyncio.timeout(None) as interrupt:
                     self._budget.unfinished[self] = interrupt
                     while len(self.buffer) < size_bytes and not self.is_complete:
-                        await self._read()
+                        self._append(self._chunk_of(await self._receive()))
                         if self not in self._budget.unfinished:  # evicted just as data arrived
                             raise _exhausted()
             except TimeoutError:
@@ -127,14 +136,16 @@ class Upload:
             raise _exhausted() from None
         self._lane = lane, size_bytes
 
-    async def _read(self) -> None:
-        event = await self._receive()
+    def _chunk_of(self, event: Message) -> bytes:
         if event["type"] == "http.disconnect":
             raise ClientDisconnect
-        chunk = event.get("body", b"")
+        self.is_complete = not event.get("more_body")
+        chunk: bytes = event.get("body", b"")
+        return chunk
+
+    def _append(self, chunk: bytes) -> None:
         self.charge(len(self.buffer) + len(chunk))
         self.buffer += chunk
-        self.is_complete = not event.get("more_body")
 
     def _discard(self) -> None:
         self.buffer.clear()

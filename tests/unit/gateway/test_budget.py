@@ -36,7 +36,7 @@ async def hold(budget: Budget, size_bytes: int, *, is_complete: bool, admitted: 
         pytest.param([(MIB, False), (MIB, False), (MIB, True)], 0, [MIB], id="the oldest upload is evicted"),
         pytest.param([(MIB, True)] * 3 + [(9_999, True)], 2, [MIB, 9_999], id="small bodies have a reserve"),
         pytest.param(
-            [(MIB // 8, False)] * 18 + [(1, True)], 0, [1], id="slow uploads cannot hold the reserve"
+            [(MIB // 8, False)] * 18 + [(9_999, True)], 0, [9_999], id="slow uploads cannot hold the reserve"
         ),
     ],
 )
