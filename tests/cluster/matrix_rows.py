@@ -1,0 +1,242 @@
+"""One caller on one route, as a row of the route matrix. Each row has its own user and credentials."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Any
+
+from kvraft.client import Grant, InvalidArgument, NotFound, SyncClient
+from kvraft.reasons import Reason
+from kvraft.v1 import group_pb2
+from tests.cluster.fronts import Front
+from tests.cluster.harness import PATIENCE_S, Cluster
+from tests.cluster.inboxes import INBOXES
+from tests.cluster.routes import OK, Connection, Outcome
+
+ROLE, END_USER = "limited role", "end user"
+_TRANSIENT = {reason.name for reason in Reason if reason.action != "give up"} | {"DEADLINE_EXCEEDED"}
+_numbers = itertools.count()
+
+
+def settle(attempt: Callable[[], Outcome]) -> Outcome:
+    """Retries as a client does, until the outcome is definite."""
+    deadline = time.monotonic() + PATIENCE_S
+    while (outcome := attempt()).reason in _TRANSIENT or outcome.applied == "unknown":
+        assert "127.0.0.1" not in str(outcome.result), outcome
+        assert time.monotonic() < deadline, outcome
+        time.sleep(0.1)
+    assert "127.0.0.1" not in str(outcome.result), outcome
+    return outcome
+
+
+class Row(ABC):
+    """The checks are the same for every route; a subclass supplies the write."""
+
+    def __init__(self, caller: str, route: str, cluster: Cluster, admin: SyncClient, gateway: Front) -> None:
+        self.caller, self.route, self.gateway = caller, route, gateway
+        self._cluster, self._admin = cluster, admin
+        self.user = f"row-{next(_numbers):03}"
+        self.expires_s = 0.0
+        self._step = 0
+        self._link: Any = None
+
+    def create(self) -> None:
+        self._admin.sessions.register_device(self.user, "phone")
+        if self.caller == ROLE:
+            self._admin.auth.update_role(self.user, [Grant.parse(f"write:users:{self.user}")])
+            self._admin.auth.update_principal(self.user, [self.user])
+
+    def log_in(self, lifetime_s: float = 3_600) -> None:
+        self.disconnect()
+        if self.caller == ROLE:
+            created = self._admin.auth.create_token(self.user, days=lifetime_s / 86_400)
+            self._token, self._token_id = created.token, created.token_id
+        else:
+            self._token = self._cluster.user_token(self.user, device_id="phone", lifetime_s=lifetime_s)
+        self.expires_s = time.time() + lifetime_s
+
+    def log_in_briefly(self) -> None:
+        """Connects with a token that expires soon. A slow machine gets a longer lifetime."""
+        for lifetime_s in (3, 30):
+            with suppress(InvalidArgument):  # it expired before it was stored
+                self.log_in(lifetime_s)
+                if settle(self.write).verdict == OK:
+                    return
+        raise AssertionError("no short-lived token was accepted")
+
+    def revoke(self) -> None:
+        if self.caller == ROLE:
+            self._admin.auth.delete_token(self._token_id)
+        else:
+            self._admin.sessions.revoke(self.user)
+
+    def disconnect(self) -> None:
+        if self._link is not None:
+            self._link.close()
+            self._link = None
+
+    def check_service(self) -> None:
+        """Another user's data is forbidden, and a write is applied once however often it is sent."""
+        assert settle(self._trespass).verdict == ("FORBIDDEN", "no")
+        self.prepare()
+        assert not self._is_applied()
+        self.check_retry()
+        self.check_retry()
+
+    def check_retry(self) -> None:
+        outcome = settle(self.write)
+        assert outcome.verdict == OK, outcome
+        assert self._is_applied()
+
+    def write_once(self) -> None:
+        self._interrupted = self.write()
+
+    def check_verdict(self) -> None:
+        """The outcome of `write_once` was true, and a retry completes the write."""
+        if self._interrupted.applied != "unknown":
+            assert self._is_applied() == (self._interrupted.verdict == OK), self._interrupted
+        self.check_retry()
+
+    def check_refused(self, reason: str) -> None:
+        """The open connection and a new one both refuse the token."""
+        self._advance()
+        for _ in range(2):
+            outcome = settle(self._use)
+            assert outcome.verdict == (reason, "no"), outcome
+            self.disconnect()
+        assert not self._is_applied()
+
+    def prepare(self) -> None:
+        """Sets up the next write."""
+        self._advance()
+
+    def _advance(self) -> None:
+        self._step += 1
+
+    def _use(self) -> Outcome:
+        return self.write()
+
+    @abstractmethod
+    def write(self) -> Outcome:
+        """Makes one attempt at the current write."""
+
+    @abstractmethod
+    def check_restored(self) -> None:
+        """Checks that state from before a restore does not suppress anything after it."""
+
+    @abstractmethod
+    def _trespass(self) -> Outcome: ...
+
+    @abstractmethod
+    def _is_applied(self) -> bool: ...
+
+
+class RequestRow(Row):
+    """Creates a group with an idempotency key. A second application would fail with GROUP_EXISTS."""
+
+    @property
+    def _group(self) -> str:
+        return f"{self.user}-group-{self._step:04}"
+
+    def _call(self, group_id: str, owner_id: str, key: str) -> Outcome:
+        self._link = self._link or Connection(self.route, self.gateway, self._token)
+        return self._link.call(
+            group_pb2.CreateGroupRequest(group={"group_id": group_id}, owner_id=owner_id), key
+        )
+
+    def write(self) -> Outcome:
+        return self._call(self._group, self.user, self._group)
+
+    def check_retry(self) -> None:
+        super().check_retry()
+        reused = settle(lambda: self._call(f"{self._group}-other", self.user, self._group))
+        assert reused.verdict == ("IDEMPOTENCY_KEY_REUSED", "no"), reused
+
+    def check_restored(self) -> None:
+        assert not self._is_applied()
+        self.check_retry()
+
+    def _trespass(self) -> Outcome:
+        return self._call("foreign", "stranger", "")
+
+    def _is_applied(self) -> bool:
+        try:
+            self._admin.groups.get(self._group)
+        except NotFound:
+            return False
+        return True
+
+
+class StreamRow(Row):
+    """Receives each message once and in order. Its write is the acknowledgement."""
+
+    _cursor = 0
+    _received = 0
+    _in_doubt = 0
+
+    def log_in(self, lifetime_s: float = 3_600) -> None:
+        lease_id = self._admin.lease.grant(3_600).lease_id
+        self._epoch = self._admin.sessions.open(self.user, "phone", lease_id).session.epoch
+        super().log_in(lifetime_s)
+
+    def prepare(self) -> None:
+        self._advance()
+        while self._received < self._step:
+            outcome = settle(self._use)
+            assert outcome.verdict == OK, outcome
+            self._received += 1
+            assert outcome.result["message"]["messageId"] == str(self._received), outcome
+            self._cursor = int(outcome.result["seq"])
+
+    def write(self) -> Outcome:
+        return self._on_inbox(lambda inbox: inbox.acknowledge(self._cursor))
+
+    def check_restored(self) -> None:
+        self._advance()
+        stale = self._admin.messages.acknowledge(
+            self.user, "phone", through_seq=self._cursor, epoch=self._epoch
+        )
+        assert not self._is_applied(), stale
+
+    def _advance(self) -> None:
+        super()._advance()
+        self._admin.messages.send("stranger", to=self.user, text="hi", message_id=str(self._step))
+
+    def _use(self) -> Outcome:
+        return self._on_inbox(self._receive)
+
+    def _receive(self, inbox: Any) -> Outcome:
+        """Skips a WebSocket's redelivery of the one message whose acknowledgement was interrupted."""
+        outcome: Outcome = inbox.receive()
+        if (
+            self.route == "WebSocket"
+            and outcome.verdict == OK
+            and int(outcome.result["seq"]) == self._in_doubt
+        ):
+            return inbox.receive()
+        return outcome
+
+    def write_once(self) -> None:
+        self._in_doubt = self._cursor
+        super().write_once()
+
+    def _on_inbox(self, action: Callable[[Any], Outcome]) -> Outcome:
+        outcome = Outcome(*OK)
+        if self._link is None:
+            self._link = INBOXES[self.route](self.gateway, self._token, self.user)
+            outcome = self._link.open(self._cursor, self._epoch)
+        if outcome.verdict != OK or (outcome := action(self._link)).verdict != OK:
+            self.disconnect()
+        return outcome
+
+    def _trespass(self) -> Outcome:
+        with closing(INBOXES[self.route](self.gateway, self._token, "stranger")) as inbox:
+            opened = inbox.open(0, self._epoch)
+            return inbox.receive() if opened.verdict == OK else opened
+
+    def _is_applied(self) -> bool:
+        return not self._admin.messages.queue(self.user, "phone").queue.live
