@@ -76,7 +76,7 @@ docs: install ## the documentation as a site, in dist/docs/site, with all that i
 	@$(MAKE) --no-print-directory site
 
 # What pages link to, by its place in the checkout.
-SITE := README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/reasons.py kvraft/ops/metrics.py \
+SITE := README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
 	kvraft/gateway/http.yaml \
 	tests/cluster/client_faults.py $(wildcard clients/*/README.md) $(shell git ls-files examples)
 
@@ -88,7 +88,7 @@ site: install tools
 
 .PHONY: docs-check
 docs-check: site ## prove that what is made from the code is current, and that all links lead somewhere
-	@$(BIN)/python -m pytest -q tests/unit/test_reasons.py tests/unit/test_client_tables.py tests/unit/ops/test_metrics.py
+	@$(BIN)/python -m pytest -q tests/unit/api/test_reasons.py tests/unit/test_client_tables.py tests/unit/server/ops/test_metrics.py
 
 .PHONY: fmt
 fmt: install ## format the code

@@ -26,12 +26,12 @@ from rich.table import Table
 from bench.kvraft_cluster import DEVICE, SENDER
 from bench.load import Times, machine
 from bench.processes import cpu_seconds, running
-from kvraft import descriptors
-from kvraft.child_nodes import loopback_members, serve_command
 from kvraft.client import Client
 from kvraft.local.auth import LocalAuth
-from kvraft.ports import free_ports
-from kvraft.tls.local import LocalCertificates
+from kvraft.local.certs import LocalCertificates
+from kvraft.local.child_nodes import loopback_members, serve_command
+from kvraft.local.ports import free_ports
+from kvraft.process import descriptors
 
 AT_ONCE = 200
 """Connections that are made, and devices that are registered, at the same time."""

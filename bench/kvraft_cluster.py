@@ -13,10 +13,10 @@ from pathlib import Path
 import grpc.aio
 
 from bench.processes import running
-from kvraft.addresses import MemberAddresses
-from kvraft.child_nodes import serve_command
+from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Client
-from kvraft.ports import free_ports
+from kvraft.local.child_nodes import serve_command
+from kvraft.local.ports import free_ports
 from kvraft.v1 import cluster_pb2, cluster_pb2_grpc
 
 DEVICE = "phone"

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import click
 
-from kvraft.child_nodes import loopback_members, serve_command
+from kvraft.local.child_nodes import loopback_members, serve_command
 from kvraft.storage.data_directory import FORMAT_VERSION
 
 ROOT = Path(__file__).parents[1]

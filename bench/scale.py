@@ -31,7 +31,7 @@ from bench.kvraft_cluster import DEVICE, SENDER
 from bench.load import PAYLOAD_BYTES, drive, machine
 from bench.processes import cpu_seconds, resident_bytes
 from kvraft.client import Client
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 
 CALLERS = 1_000
 WAITING_EACH = 5

@@ -1,4 +1,5 @@
-"""The `kvraft` command: what must stand before anything that takes long to import, then `kvraft.commands`."""
+"""The `kvraft` command: what must stand before anything that takes long to import, then
+`kvraft.commands.main`."""
 
 from __future__ import annotations
 
@@ -12,18 +13,18 @@ def main() -> None:
         sys.exit(
             "kvraft: servers need Linux (or macOS for development); on Windows use WSL. kvctl runs natively."
         )
-    from kvraft import signals
+    from kvraft.process import signals
 
     signals.handle(reloads=sys.argv[1:2] in (["serve"], ["gateway"]))
     # gRPC's core writes lines of its own to stderr, between ours, and waits until they are taken; what they
     # say comes as exceptions too.
     os.environ["GRPC_VERBOSITY"] = "NONE"
     os.environ.pop("GRPC_TRACE", None)
-    from kvraft.log_output import open_standard_streams
+    from kvraft.process.log_output import open_standard_streams
 
     open_standard_streams()
     import_structlog()
-    from kvraft.commands import run
+    from kvraft.commands.main import run
 
     sys.exit(run())
 

@@ -8,7 +8,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
-from kvraft.operations import operations
+from kvraft.api.operations import operations
 
 
 def parts(message: Descriptor, above: tuple[Descriptor, ...] = ()) -> Iterator[tuple[str, type[Message]]]:

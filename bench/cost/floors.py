@@ -14,7 +14,7 @@ import lmdb
 from bench.cost import echo
 from bench.cost.measuring import CHANNEL, VALUE, Cost, Process, measure
 from bench.processes import running
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.v1 import kv_pb2
 
 ROWS = 200_000

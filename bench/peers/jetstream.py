@@ -15,7 +15,7 @@ from pathlib import Path
 
 from bench.peers.system import NODES, Nodes, System
 from bench.processes import running
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 
 
 @contextlib.contextmanager

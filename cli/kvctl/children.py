@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from kvctl.signals import is_the_terminals, signal_of
-from kvraft.copyable import Copyable
+from kvraft.api.copyable import Copyable
 
 
 class ChildEnded(Copyable):

@@ -9,7 +9,7 @@ import math
 import time
 from typing import TYPE_CHECKING
 
-from kvraft.limits import LEASE_TTL_MS_MAX
+from kvraft.api.limits import LEASE_TTL_MS_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import SyncClient

@@ -16,7 +16,7 @@ from kvctl.output import print_note, to_document
 from kvctl.settings import Settings, said_in
 from kvctl.signals import signal_of
 from kvctl.streams import give_up_stdout
-from kvraft.copyable import Copyable
+from kvraft.api.copyable import Copyable
 
 DEBUG_VARIABLE = "KVRAFT_DEBUG"
 

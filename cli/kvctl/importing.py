@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 from kvctl.json_lines import BadLineError, Fields, IgnoredFields
 from kvctl.message_lines import FIELDS, parse
 from kvctl.output import warn
-from kvraft.copyable import Copyable
+from kvraft.api.copyable import Copyable
 
 if TYPE_CHECKING:
     from kvraft.client import Client, KvraftError, OutgoingMessage, SendResult

@@ -15,7 +15,7 @@ from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
-from kvraft import text_files
+from kvraft.api import text_files
 
 STDIN = "-"
 EPOCH_SECONDS_MAX = 1e11

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvctl.encoding import printable_json
 from kvctl.json_lines import BadLineError, Fields
-from kvraft.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import KeyValue

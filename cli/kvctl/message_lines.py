@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvctl.encoding import printable_json
 from kvctl.json_lines import EPOCH_SECONDS_MAX, BadLineError, Fields
-from kvraft import text_files
+from kvraft.api import text_files
 
 if TYPE_CHECKING:
     from kvraft.client import Delivery, Media, OutgoingMessage

@@ -14,7 +14,7 @@ import click
 
 from kvctl.aliases import option_hint
 from kvctl.parameters import TEXT, TIMEOUT
-from kvraft import text_files
+from kvraft.api import text_files
 from kvraft.tls.files import TlsFiles
 
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kvraft import text_files
+from kvraft.api import text_files
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.storage.data_directory import fsync_directory

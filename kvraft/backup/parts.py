@@ -9,9 +9,9 @@ from typing import IO
 
 from google.protobuf.message import DecodeError
 
+from kvraft.api.digest import MASK, row_hash
 from kvraft.backup.errors import BackupError
 from kvraft.backup.frames import FrameReader
-from kvraft.digest import MASK, row_hash
 from kvraft.v1 import backup_pb2
 
 

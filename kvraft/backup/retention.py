@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from kvraft import text_files
+from kvraft.api import text_files
 
 _DAY, _WEEK = timedelta(days=1), timedelta(weeks=1)
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft.copyable import Copyable
-from kvraft.reasons import Applied
+from kvraft.api.copyable import Copyable
+from kvraft.api.reasons import Applied
 
 
 class KvraftError(Copyable):

@@ -23,6 +23,8 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp
 
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.client import KvraftError, Unauthenticated
 from kvraft.console import pages  # noqa: F401 - fills the table
 from kvraft.console.asked import Asked, link, read_pairs
@@ -30,12 +32,10 @@ from kvraft.console.filters import FILTERS
 from kvraft.console.guard import UPLOAD, Guard
 from kvraft.console.table import ACTIONS, PAGES, Page
 from kvraft.console.visitors import Visitors
-from kvraft.errors import RequestError
-from kvraft.gateway.budget import Upload
-from kvraft.gateway.parsing import TRIVIAL_BYTES_MAX, off_loop
-from kvraft.gateway.problems import problem_of
-from kvraft.limits import REQUEST_BYTES_MAX
-from kvraft.web import WebSettings
+from kvraft.proxy.budget import Upload
+from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, off_loop
+from kvraft.proxy.problems import problem_of
+from kvraft.proxy.web import WebSettings
 
 HERE = Path(__file__).parent
 _LOGIN_BYTES_MAX = 64 << 10

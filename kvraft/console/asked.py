@@ -6,10 +6,10 @@ from urllib.parse import parse_qsl, quote
 
 from starlette.exceptions import HTTPException
 
+from kvraft.api.limits import KEY_BYTES_MAX
 from kvraft.client import Client, Grant, WhoAmIResult
 from kvraft.console.values import shown
 from kvraft.console.visitors import Visitor
-from kvraft.limits import KEY_BYTES_MAX
 
 
 class Asked:

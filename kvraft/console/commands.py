@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
+from kvraft.process.usage import refuse
+from kvraft.proxy.web import WebSettings, begin, web_flags
 from kvraft.tls.files import TlsError
-from kvraft.usage import refuse
-from kvraft.web import WebSettings, begin, web_flags
 
 
 @click.command()
@@ -23,7 +23,7 @@ def console(**flags: Any) -> None:
     """
     try:
         from kvraft.console.app import application
-        from kvraft.web_server import serve
+        from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
         refuse(f"{error.name} is not installed: pip install 'kvraft[console]'")
     settings = WebSettings(**flags)

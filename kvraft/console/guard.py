@@ -7,8 +7,8 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import HTMLResponse, PlainTextResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from kvraft.gateway.budget import Budget, Upload
-from kvraft.web import is_foreign
+from kvraft.proxy.budget import Budget, Upload
+from kvraft.proxy.web import is_foreign
 from kvraft.wire.status import unexpected
 
 _HEADERS = {

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from difflib import unified_diff
 from typing import NamedTuple
 
+from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.client import InvalidArgument
-from kvraft.gateway.parsing import check_json
-from kvraft.limits import REQUEST_BYTES_MAX
+from kvraft.proxy.parsing import check_json
 
 _BYTES_PER_LINE = 16
 _LINES_COMPARED_MAX = 2_000

@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Mapping
 from time import monotonic
 
-from kvraft.authorization import ANONYMOUS
+from kvraft.api.authorization import ANONYMOUS
 from kvraft.client import Client, KvraftError, Rates, Status, TlsFiles
 
 IDLE_S = 30 * 60.0

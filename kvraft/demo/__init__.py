@@ -19,12 +19,12 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from kvraft import signals
 from kvraft.client import Client, KvraftError
 from kvraft.demo.nodes import PATIENCE_S, Nodes, NodesError
 from kvraft.demo.scenes import SCENES
 from kvraft.demo.screen import Screen
 from kvraft.demo.stage import Stage
+from kvraft.process import signals
 
 
 def main(data_directory: Path) -> int:

@@ -7,8 +7,8 @@ import subprocess
 import time
 from pathlib import Path
 
-from kvraft.child_nodes import loopback_members, start_node
 from kvraft.client import Client, KvraftError, Role, Status
+from kvraft.local.child_nodes import loopback_members, start_node
 
 NODES = 3
 PATIENCE_S = 30.0

@@ -12,11 +12,11 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
+from kvraft.api.operations import contract
 from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_of_attempt
-from kvraft.gateway.backend import Backend, Caller
-from kvraft.operations import contract
+from kvraft.proxy.backend import Backend, Caller
 from kvraft.v1 import kv_pb2, lease_pb2
 
 ResponseT = TypeVar("ResponseT", bound=Message)

@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from kvraft.addresses import AddressError
-from kvraft.usage import refuse
-from kvraft.web import WebSettings, begin, web_flags
+from kvraft.api.addresses import AddressError
+from kvraft.process.usage import refuse
+from kvraft.proxy.web import WebSettings, begin, web_flags
 
 
 @click.command()
@@ -34,7 +34,7 @@ def etcd(*, advertised: tuple[str, ...], **flags: Any) -> None:
     import uvloop
 
     from kvraft.etcd.server import EtcdServer
-    from kvraft.gateway.backend import Backend
+    from kvraft.proxy.backend import Backend
     from kvraft.tls.credentials import PortCredentials
 
     is_encrypted = settings.tls_cert_file is not None

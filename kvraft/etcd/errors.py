@@ -6,10 +6,10 @@ from enum import Enum
 
 import grpc
 
+from kvraft.api.copyable import Copyable
+from kvraft.api.reasons import Reason
 from kvraft.client.errors import DeadlineExceeded, InvalidArgument, KvraftError, OutcomeUnknown
-from kvraft.copyable import Copyable
-from kvraft.gateway.problems import problem_of
-from kvraft.reasons import Reason
+from kvraft.proxy.problems import problem_of
 
 _Code = grpc.StatusCode
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 
+from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.client.errors import LeaseNotFound
 from kvraft.etcd.call import Call
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, to_signed, to_unsigned
-from kvraft.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.v1 import auth_pb2, lease_pb2
 
 _RENEWED_MAX = 1_000

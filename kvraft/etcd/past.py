@@ -12,7 +12,7 @@ from contextlib import aclosing
 from kvraft.client.results import KeyValue
 from kvraft.etcd.call import Call
 from kvraft.etcd.errors import EtcdError, Refusal
-from kvraft.gateway.changes import Changes
+from kvraft.proxy.changes import Changes
 from kvraft.v1 import kv_pb2
 
 Before = Mapping[bytes, KeyValue | None]

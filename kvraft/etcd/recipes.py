@@ -19,7 +19,7 @@ from kvraft.etcd.call import Call
 from kvraft.etcd.errors import EtcdError
 from kvraft.etcd.txn import txn
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
-from kvraft.gateway.changes import Changes
+from kvraft.proxy.changes import Changes
 from kvraft.v1 import kv_pb2
 
 _TTL_S = 60

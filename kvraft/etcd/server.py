@@ -16,8 +16,8 @@ from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 
-from kvraft import signals
-from kvraft.authorization import token_in
+from kvraft.api.authorization import token_in
+from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.errors import KvraftError
 from kvraft.etcd import auth, cluster, keys, leases, ranges, recipes, watches
 from kvraft.etcd.call import Call
@@ -25,8 +25,8 @@ from kvraft.etcd.errors import EtcdError, etcd_error_of
 from kvraft.etcd.txn import txn
 from kvraft.etcd.unserved import Unserved
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
-from kvraft.gateway.backend import Backend
-from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX
+from kvraft.process import signals
+from kvraft.proxy.backend import Backend
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.renewal import LOOK_INTERVAL_S, renew
 from kvraft.wire.servers import SERVER_OPTIONS, listen

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
+from kvraft.api.limits import TXN_OPERATIONS_MAX
 from kvraft.client.errors import Compacted
 from kvraft.etcd import operations, ranges
 from kvraft.etcd.call import Call
@@ -11,7 +12,6 @@ from kvraft.etcd.compares import Seen, compare
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range
-from kvraft.limits import TXN_OPERATIONS_MAX
 from kvraft.v1 import kv_pb2
 
 _Answer = Callable[[kv_pb2.TxnResponse], rpc_pb2.TxnResponse]

@@ -17,7 +17,7 @@ from kvraft.etcd.errors import EtcdError, Refusal, etcd_error_of
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value
-from kvraft.gateway.changes import Changes
+from kvraft.proxy.changes import Changes
 from kvraft.v1 import kv_pb2
 
 _ALL = -1

@@ -8,18 +8,9 @@ which go through; the gateway has no rights by itself.
     rest          answers by them
     conditions    ETags and conditional requests
     calls         rules shared by REST, Connect and gRPC: credentials, policy, idempotency keys, timeouts
-    budget        the memory budget for request bodies
-    parsing       bounds on the cost of parsing and decompression
     transcoding   from HTTP to the messages of the contract, and back
     reading       JSON that callers write
-    backend       finds the caller for a token
-    callers       calls the cluster with one caller's token
-    pool          connections to the nodes, shared by all callers
-    routing       chooses the node for a stream
-    batch_calls   gathers what no pipeline carries
-    cache         keys in memory, for reads that take old values
     streams       events that go on until the caller leaves
-    changes       of keys, and how far one was told
     sockets       the same for receivers that talk back, over a WebSocket
     tickets       credentials for EventSource
     identity      the subject of a token and the origin of a page
@@ -28,9 +19,7 @@ which go through; the gateway has no rights by itself.
     relay         and their streams, passed to a node as they are
     connect       the same calls, as clients that are generated for browsers make them
     grpc_frames   how gRPC looks in HTTP
-    problems      error mapping for every route
     openapi       describes it all for tools
-    policy        what callers may ask this gateway for
     pipeline_policy  the same inside Pipeline streams
     metrics       what is counted
     settings      what the flags say

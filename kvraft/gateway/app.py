@@ -11,20 +11,20 @@ from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Scope, Send
 from starlette.websockets import WebSocket
 
-from kvraft.addresses import listen
+from kvraft.api.addresses import listen
+from kvraft.api.operations import names_of_rpcs
 from kvraft.client.wire import tracing
 from kvraft.gateway import metrics, relay, sockets, unary
-from kvraft.gateway.backend import Backend
 from kvraft.gateway.calls import Headers, Shared
 from kvraft.gateway.grpc_frames import is_grpc
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.policy import Policy, read_policy
-from kvraft.gateway.problems import stopping
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.gateway.tickets import Tickets
-from kvraft.operations import names_of_rpcs
-from kvraft.web import STOP_GRACE_S
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.policy import Policy, read_policy
+from kvraft.proxy.problems import stopping
+from kvraft.proxy.web import STOP_GRACE_S
 
 _log = structlog.get_logger(__name__)
 

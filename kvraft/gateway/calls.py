@@ -13,14 +13,14 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
+from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
+from kvraft.api.operations import Operation, operations
 from kvraft.client.errors import Unauthenticated
 from kvraft.gateway import grpc_frames
-from kvraft.gateway.backend import Backend, Caller
-from kvraft.gateway.budget import Budget, Upload
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
-from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
-from kvraft.operations import Operation, operations
+from kvraft.proxy.backend import Backend, Caller
+from kvraft.proxy.budget import Budget, Upload
+from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
 from kvraft.v1 import message_pb2
 
 READ_BYTES_MAX = 64 << 10

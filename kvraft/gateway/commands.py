@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from kvraft import exit_codes, signals
-from kvraft.addresses import AddressError, check_address
+from kvraft.api.addresses import AddressError, check_address
+from kvraft.process import exit_codes, signals
+from kvraft.process.usage import refuse
+from kvraft.proxy.web import begin, web_flags
 from kvraft.tls.files import TlsError
-from kvraft.usage import refuse
-from kvraft.web import begin, web_flags
 
 
 @click.command()
@@ -47,7 +47,7 @@ def gateway(*, stop_at_eof: bool, **flags: Any) -> None:
     try:
         from kvraft.gateway.app import application
         from kvraft.gateway.settings import GatewaySettings
-        from kvraft.web_server import serve
+        from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
         refuse(f"{error.name} is not installed: pip install 'kvraft[gateway]'")
     settings = GatewaySettings(**flags)

@@ -8,9 +8,9 @@ from google.protobuf.message import Message
 from starlette.requests import Request
 
 from kvraft.gateway.calls import Call
-from kvraft.gateway.parsing import invalid
-from kvraft.gateway.problems import Problem
 from kvraft.gateway.reading import read_revision
+from kvraft.proxy.parsing import invalid
+from kvraft.proxy.problems import Problem
 from kvraft.v1 import kv_pb2
 
 _COMPARE_AND_SET = kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["CompareAndSet"]

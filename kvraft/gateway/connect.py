@@ -13,11 +13,11 @@ from google.rpc import status_pb2
 from starlette.responses import Response
 
 from kvraft.gateway.calls import Call
-from kvraft.gateway.parsing import decode
-from kvraft.gateway.problems import HTTP_STATUSES, as_node, problem_of
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.transcoding import JSON, json_of
 from kvraft.gateway.unary import Unary
+from kvraft.proxy.parsing import decode
+from kvraft.proxy.problems import HTTP_STATUSES, as_node, problem_of
 from kvraft.wire.status import to_status
 
 MEDIA_TYPES = (JSON, "application/proto")

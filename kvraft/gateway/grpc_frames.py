@@ -10,9 +10,9 @@ from urllib.parse import quote
 import grpc
 from starlette.types import Scope, Send
 
-from kvraft.errors import RequestError
-from kvraft.gateway.budget import Upload, too_large
-from kvraft.gateway.parsing import decompress, invalid
+from kvraft.api.errors import RequestError
+from kvraft.proxy.budget import Upload, too_large
+from kvraft.proxy.parsing import decompress, invalid
 from kvraft.wire.status import to_status
 
 MEDIA_TYPE = b"application/grpc"

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 import grpc
 from starlette.types import Message, Send
 
-from kvraft.gateway.backend import Backend
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.histogram import REQUEST_SECONDS, Histogram
-from kvraft.ops import exposition
-from kvraft.ops.http import HttpServer, Request, Response
-from kvraft.ops.table import Kind, Metric
+from kvraft.metrics import exposition
+from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
+from kvraft.metrics.http import HttpServer, Request, Response
+from kvraft.metrics.table import Kind, Metric
+from kvraft.proxy.backend import Backend
 
 GONE = "CANCELLED"
 """The caller did not wait for an answer."""

@@ -47,7 +47,7 @@ class OpenStreams:
 
     def _collect(self) -> None:
         """A closed gRPC stream leaves about 30 KiB in reference cycles, in generations that the gateway
-        almost never collects (`kvraft.heap`). Pause and interval both grow with the open streams."""
+        almost never collects (`kvraft.process.heap`). Pause and interval both grow with the open streams."""
         self._closed, self._collection = 0, None
         gc.collect()
 

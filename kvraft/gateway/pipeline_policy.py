@@ -11,11 +11,11 @@ from typing import Any
 
 from google.protobuf import message_factory
 
+from kvraft.api.operations import operations
 from kvraft.client.errors import KvraftError
-from kvraft.gateway.parsing import TRIVIAL_BYTES_MAX, Scanner, off_loop
-from kvraft.gateway.policy import Allowance
-from kvraft.gateway.problems import as_node
-from kvraft.operations import operations
+from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, Scanner, off_loop
+from kvraft.proxy.policy import Allowance
+from kvraft.proxy.problems import as_node
 from kvraft.v1 import user_data_pb2
 from kvraft.v1.pipeline_pb2 import PipelineRequest, PipelineResponse, ReadBatch, WriteBatch, WriteCommand
 from kvraft.wire.status import code_number

@@ -17,8 +17,8 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from kvraft.gateway.parsing import check_json, invalid, is_cheap_json, off_loop
-from kvraft.limits import NUMBER_MAX
+from kvraft.api.limits import NUMBER_MAX
+from kvraft.proxy.parsing import check_json, invalid, is_cheap_json, off_loop
 from kvraft.v1 import kv_pb2
 
 DEPTH_MAX = 32

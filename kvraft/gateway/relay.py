@@ -17,14 +17,15 @@ import grpc.aio
 from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Scope, Send
 
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
+from kvraft.api.operations import names_of_rpcs, of_rpc
+from kvraft.api.reasons import UNREAD, Reason
 from kvraft.client.errors import Unavailable
 from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.pacing import Pacing
-from kvraft.errors import RequestError
 from kvraft.gateway import pipeline_policy
-from kvraft.gateway.backend import Caller, KnownLeader
-from kvraft.gateway.budget import Upload
 from kvraft.gateway.calls import Shared, timeout_of, token_of
 from kvraft.gateway.grpc_frames import (
     START,
@@ -36,10 +37,9 @@ from kvraft.gateway.grpc_frames import (
     trailers_of,
 )
 from kvraft.gateway.metrics import METHOD
-from kvraft.gateway.problems import as_node, stopping
-from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX
-from kvraft.operations import names_of_rpcs, of_rpc
-from kvraft.reasons import UNREAD, Reason
+from kvraft.proxy.backend import Caller, KnownLeader
+from kvraft.proxy.budget import Upload
+from kvraft.proxy.problems import as_node, stopping
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
 _PIPELINE = "/kvraft.v1.PipelineService/Pipeline"

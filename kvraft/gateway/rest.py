@@ -17,23 +17,23 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from kvraft.api.operations import names_of_rpcs
 from kvraft.client.errors import KvraftError
 from kvraft.gateway import conditions, connect, streams, transcoding
-from kvraft.gateway.backend import Caller
-from kvraft.gateway.budget import Upload
 from kvraft.gateway.calls import Call, Shared
 from kvraft.gateway.grpc_frames import media_type_of
 from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.openapi import DOCUMENT
-from kvraft.gateway.parsing import invalid, is_cheap_json, off_loop
-from kvraft.gateway.problems import TYPE, Problem, problem_of, stopping
 from kvraft.gateway.reading import read_revision
 from kvraft.gateway.routes import Route, Router
 from kvraft.gateway.unary import unary_methods
-from kvraft.operations import names_of_rpcs
+from kvraft.proxy.backend import Caller
+from kvraft.proxy.budget import Upload
+from kvraft.proxy.parsing import invalid, is_cheap_json, off_loop
+from kvraft.proxy.problems import TYPE, Problem, problem_of, stopping
+from kvraft.proxy.web import is_foreign
 from kvraft.v1 import kv_pb2, message_pb2
-from kvraft.web import is_foreign
 
 LINES = "application/x-ndjson"
 _PROTOCOLS = (

@@ -14,7 +14,7 @@ import yaml
 from google.protobuf import descriptor_pool
 from google.protobuf.descriptor import MethodDescriptor
 
-import kvraft.operations
+import kvraft.api.operations
 
 RULES = Path(__file__).with_name("http.yaml")
 VERBS = ("get", "put", "post", "delete", "patch")
@@ -53,7 +53,7 @@ class Route:
 @cache
 def routes() -> Sequence[Route]:
     """Returns all of them, as they stand in the file."""
-    kvraft.operations.contract()  # or its descriptors are not known
+    kvraft.api.operations.contract()  # or its descriptors are not known
     find = descriptor_pool.Default().FindMethodByName
     return [
         _route(rule, find(rule["selector"])) for rule in yaml.safe_load(RULES.read_text())["http"]["rules"]

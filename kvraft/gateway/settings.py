@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvraft.web import WebSettings
+from kvraft.proxy.web import WebSettings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

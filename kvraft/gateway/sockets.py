@@ -18,25 +18,25 @@ import structlog
 from starlette.responses import Response
 from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
 
-from kvraft.authorization import token_in
+from kvraft.api.authorization import token_in
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status
-from kvraft.errors import RequestError
-from kvraft.gateway.backend import Backend, Caller, method_of
 from kvraft.gateway.calls import token_of
 from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.parsing import invalid
-from kvraft.gateway.pool import new_client_id
-from kvraft.gateway.problems import TYPE, Problem, problem_of, stopping
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.relay import Call, reached
-from kvraft.gateway.routing import Way
 from kvraft.gateway.transcoding import json_of
-from kvraft.reasons import Reason
+from kvraft.proxy.backend import Backend, Caller, method_of
+from kvraft.proxy.parsing import invalid
+from kvraft.proxy.pool import new_client_id
+from kvraft.proxy.problems import TYPE, Problem, problem_of, stopping
+from kvraft.proxy.routing import Way
 from kvraft.v1 import auth_pb2, message_pb2
 from kvraft.wire.pace import Pace
 

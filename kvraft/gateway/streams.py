@@ -19,6 +19,7 @@ import grpc.aio
 from google.protobuf.descriptor import MethodDescriptor
 from starlette.types import Receive, Scope, Send
 
+from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, ResourceExhausted
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.watch import Event
@@ -26,14 +27,13 @@ from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.method import Method, serialize
 from kvraft.client.wire.pacing import pause_s
 from kvraft.client.wire.status import error_of_attempt
-from kvraft.gateway.backend import Caller, method_of
-from kvraft.gateway.changes import Changes
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.parsing import invalid
-from kvraft.gateway.problems import problem_of
-from kvraft.gateway.routing import Way
 from kvraft.gateway.transcoding import json_of
-from kvraft.reasons import Reason
+from kvraft.proxy.backend import Caller, method_of
+from kvraft.proxy.changes import Changes
+from kvraft.proxy.parsing import invalid
+from kvraft.proxy.problems import problem_of
+from kvraft.proxy.routing import Way
 from kvraft.v1 import kv_pb2, message_pb2
 
 EVENTS = "text/event-stream"

@@ -22,16 +22,16 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from kvraft.authorization import header_of
+from kvraft.api.authorization import header_of
+from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated
-from kvraft.gateway.backend import Backend
 from kvraft.gateway.calls import token_of
 from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
 from kvraft.gateway.metrics import METHOD
-from kvraft.gateway.parsing import invalid
-from kvraft.gateway.problems import TYPE, Problem, problem_of
 from kvraft.gateway.streams import EVENTS
-from kvraft.reasons import Reason
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.parsing import invalid
+from kvraft.proxy.problems import TYPE, Problem, problem_of
 from kvraft.v1 import auth_pb2
 
 PATH = "/v1/tickets"

@@ -16,10 +16,10 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from kvraft.gateway.parsing import invalid
-from kvraft.gateway.problems import Problem
 from kvraft.gateway.reading import fields_of, fill, has_fields, read
 from kvraft.gateway.routes import Route
+from kvraft.proxy.parsing import invalid
+from kvraft.proxy.problems import Problem
 
 OCTETS = "application/octet-stream"
 JSON = "application/json"

@@ -16,13 +16,13 @@ from google.protobuf.message import Message
 from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Send
 
-from kvraft.gateway.budget import Upload
+from kvraft.api.operations import contract
 from kvraft.gateway.calls import Call, Headers, Shared
 from kvraft.gateway.grpc_frames import START, framed, refuse
 from kvraft.gateway.metrics import GONE
-from kvraft.gateway.parsing import decode
-from kvraft.gateway.problems import as_node
-from kvraft.operations import contract
+from kvraft.proxy.budget import Upload
+from kvraft.proxy.parsing import decode
+from kvraft.proxy.problems import as_node
 
 _SUCCEEDED = {"type": "http.response.trailers", "headers": [(b"grpc-status", b"0")]}
 

@@ -1,6 +1,12 @@
 """Clusters of child processes on this machine, for `kvraft dev`, the demo and tests.
 
-auth           sets up RBAC: an administrator, a least-privilege service and an issuer
-issuer         signs development JWTs for end users
-private_files  writes keys and tokens
+Modules:
+
+    child_nodes    starts nodes and a gateway
+    ports          allocates loopback ports
+    reaper         cleans up after a parent that was killed
+    certs          issues certificates
+    auth           sets up RBAC with an administrator, a least-privilege service and an issuer
+    issuer         signs development JWTs for end users
+    private_files  writes keys and tokens
 """

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from kvraft.client import Grant, KvraftError, NotFound, SyncClient
 from kvraft.local import issuer
+from kvraft.local.certs import LocalCertificates
 from kvraft.local.private_files import write_private
-from kvraft.tls.local import LocalCertificates
 
 ADMIN = "root"
 SERVICE = "chat-service"

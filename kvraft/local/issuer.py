@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
-from kvraft.limits import DAY_MS
+from kvraft.api.limits import DAY_MS
 from kvraft.local.private_files import write_private
 
 NAME = "kvraft-dev"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import assert_never
 
+from kvraft.api.reasons import stored_reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.records import KvRecord
 from kvraft.machine.results import (
@@ -32,7 +33,6 @@ from kvraft.machine.results import (
     UserDataResult,
 )
 from kvraft.machine.send_result import SendResult
-from kvraft.reasons import stored_reason
 
 
 def encode_answer(answer: Answer) -> bytes:

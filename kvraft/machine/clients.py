@@ -15,13 +15,13 @@ from itertools import islice
 
 import xxhash
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys
 from kvraft.machine.answers import decode_answer, encode_answer
 from kvraft.machine.caller import NOBODY, Caller
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.work import PAGE_BYTES
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
 CLIENT_IDLE_MS = 60 * 60 * 1000

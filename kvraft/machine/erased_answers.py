@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import struct
 
+from kvraft.api.reasons import Reason
 from kvraft.machine import keys, sweeps
 from kvraft.machine.answers import encode_answer, tells_of_users
 from kvraft.machine.clients import FINGERPRINT_BYTES, Clients
 from kvraft.machine.results import Answer, Failed
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
 WORK_MAX = 2_000

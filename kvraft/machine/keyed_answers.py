@@ -12,13 +12,13 @@ from collections.abc import Iterator
 
 import xxhash
 
+from kvraft.api.limits import REMEMBERED_MS
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import REMEMBERED_MS
 from kvraft.machine import keys, sweeps
 from kvraft.machine.answers import encode_answer
 from kvraft.machine.clients import answer_of_row
 from kvraft.machine.results import Answer, Failed
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
 ANSWER_BYTES_MAX = 64 << 10

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import repeat
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys
 from kvraft.machine.records import KvRecord, mod_revision
@@ -19,7 +20,6 @@ from kvraft.machine.results import (
 )
 from kvraft.machine.space import KvSpace
 from kvraft.machine.work import COMMAND_WORK_MAX, of_row
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases
 from kvraft.machine.leases import Lease
@@ -18,7 +19,6 @@ from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, 
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import sessions
 from kvraft.machine.users.space import SessionEnd, UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateTransaction
 
 KEYS_AT_ONCE_MAX = 10_000

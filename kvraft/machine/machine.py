@@ -20,8 +20,9 @@ from typing import TypeVar
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
 from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
@@ -45,7 +46,6 @@ from kvraft.machine.users import due
 from kvraft.machine.users.auth import rights_changed
 from kvraft.machine.users.space import Touched, UserSpace
 from kvraft.machine.work import ENDLESS
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import Change, StateReader, StateTransaction
 
 BATCH_VERSION = 1

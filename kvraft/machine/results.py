@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from google.protobuf.message import Message
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.records import KvRecord
 from kvraft.machine.send_result import SendResult
-from kvraft.reasons import Reason
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from itertools import islice
 
-from kvraft.copyable import Copyable
+from kvraft.api.copyable import Copyable
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import kv
 from kvraft.machine.compares import COMPARED_KEYS_MAX, TooManyKeysError, holds
@@ -32,7 +33,6 @@ from kvraft.machine.results import (
 from kvraft.machine.space import KvSpace
 from kvraft.machine.undo import undo
 from kvraft.machine.work import COMMAND_WORK_MAX, TooMuchWorkError, of_row
-from kvraft.reasons import Reason
 
 DELETED_KEYS_MAX = 10_000
 """Keys that the ranges of one transaction delete, as many as one DeleteRange."""

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 from pathlib import Path
 
+from kvraft.api.digest import MASK, row_hash
 from kvraft.backup.parts import Backup
-from kvraft.digest import MASK, row_hash
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.check import StateCheck
 from kvraft.migrations.progress import Progress

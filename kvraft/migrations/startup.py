@@ -12,30 +12,37 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing, closing
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 import structlog
 
-from kvraft.config import ServerConfig
+from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1.migration_pb2 import AgreeResponse, LogPosition
-from kvraft.members import first_members, new_incarnation
 from kvraft.migrations import conversion
 from kvraft.migrations.agreement import Acceptor
 from kvraft.migrations.peers import MigrationServicer, Peers, load_agreement, save_agreement
 from kvraft.migrations.progress import Progress
 from kvraft.migrations.staging import Staging
 from kvraft.migrations.steps import Step, steps_from
+from kvraft.node.initial_members import first_members, new_incarnation
 from kvraft.peers.port import PeerPort
+from kvraft.process.supervisor import Supervisor
 from kvraft.raft.types import HardState, SnapshotMetadata
 from kvraft.storage.data_directory import FORMAT_VERSION, DataDirectory, write_format
 from kvraft.storage.errors import DataDirectoryError, ExhaustedError, StorageError, is_exhaustion
 from kvraft.storage.interfaces import Identity, InstalledSnapshot
-from kvraft.supervisor import Supervisor
-from kvraft.tls.node import NodeTls
+from kvraft.tls.credentials import CallerCredentials, PortCredentials
 
 logger = structlog.get_logger(__name__)
 
 T = TypeVar("T")
+
+
+class PeerTls(Protocol):
+    """A node's credentials for peer connections; None without TLS."""
+
+    peer_port: PortCredentials | None
+    to_peers: CallerCredentials | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +54,9 @@ class Converted:
     hard_state: HardState
 
 
-async def migrate(config: ServerConfig, directory: DataDirectory, supervisor: Supervisor) -> None:
+async def migrate(
+    config: ServerConfig, directory: DataDirectory, supervisor: Supervisor, tls: PeerTls
+) -> None:
     """Brings a locked directory to the current format. May be cancelled. Raises DataDirectoryError,
     CorruptionError, StorageError, AddressError."""
     postponing = asyncio.create_task(_postpone_start_timeout(supervisor))
@@ -55,7 +64,7 @@ async def migrate(config: ServerConfig, directory: DataDirectory, supervisor: Su
         staging = Staging(directory)
         staging.resume()
         if steps := steps_from(staging.data_format):
-            await _migrate(config, staging, steps)
+            await _migrate(config, staging, steps, tls)
     except (OSError, ExhaustedError) as error:
         message = (
             f"migrating {directory.path} failed: {error}. No data was lost; fix the cause and start again"
@@ -73,7 +82,7 @@ async def _postpone_start_timeout(supervisor: Supervisor) -> None:
         await asyncio.sleep(5)
 
 
-async def _migrate(config: ServerConfig, staging: Staging, steps: Sequence[Step]) -> None:
+async def _migrate(config: ServerConfig, staging: Staging, steps: Sequence[Step], tls: PeerTls) -> None:
     directory, progress = staging.directory, Progress()
     has_log = directory.log_directory.exists() and directory.is_initialised
     if not has_log and not (directory.state_directory.exists() and any(directory.state_directory.iterdir())):
@@ -86,7 +95,7 @@ async def _migrate(config: ServerConfig, staging: Staging, steps: Sequence[Step]
         own = await _in_thread(partial(convert_directory, config, staging, steps, progress), progress)
         snapshot = own.snapshot
         if len(own.identity.founders.voters) > 1:
-            snapshot = await _reconcile(config, staging, own, progress)
+            snapshot = await _reconcile(config, staging, own, progress, tls)
         term = snapshot.metadata.term
         staging.write_log(
             own.identity, snapshot, own.hard_state if own.hard_state.term >= term else HardState(term, None)
@@ -134,12 +143,11 @@ def _identity(config: ServerConfig, old: Identity, level: int) -> Identity:
 
 
 async def _reconcile(
-    config: ServerConfig, staging: Staging, own: Converted, progress: Progress
+    config: ServerConfig, staging: Staging, own: Converted, progress: Progress, tls: PeerTls
 ) -> InstalledSnapshot:
     """Returns the staged state once it is the one that the cluster continues from."""
     position = LogPosition(term=own.snapshot.metadata.term, index=own.snapshot.metadata.index)
     acceptor = _acceptor(staging, position)
-    tls = NodeTls(config)
     port = PeerPort(config.peer_address, tls.peer_port)
     addresses = {member.node_id: member.peer_address for member in own.identity.founders.records}
     MigrationServicer(

@@ -45,4 +45,6 @@ simulator drives it as the node does. Only `node`, `worker` and `disk` know asyn
     ports          what a replica needs of the world
     disk, worker   the threads that block
     settings       the numbers of the loop
+
+`levels` defines the feature levels, and `initial_members` the first configuration of a cluster.
 """

@@ -11,8 +11,8 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
-from kvraft import levels
 from kvraft.machine.machine import AppliedGroup
+from kvraft.node import levels
 from kvraft.node.core import Core
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import structlog
 
-from kvraft.histogram import STEP_SECONDS, Histogram
+from kvraft.metrics.histogram import STEP_SECONDS, Histogram
 from kvraft.node.node import Node
 from kvraft.node.replica import Replica
 from kvraft.node.worker import Worker

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kvraft.api.limits import LIST_WORK_MAX
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import LIST_WORK_MAX
 from kvraft.machine.users import commands, groups
 from kvraft.machine.work import COMMAND_WORK_MAX, QUEUE_WORK
 from kvraft.storage.interfaces import StateReader

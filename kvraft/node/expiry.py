@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import clients, keyed_answers, leases
 from kvraft.machine.results import Answer

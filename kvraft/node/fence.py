@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
 from kvraft.node.core import Core
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.divergence import (

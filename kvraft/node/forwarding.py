@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
-from kvraft.reasons import Reason
 from kvraft.v1 import cluster_pb2
 
 

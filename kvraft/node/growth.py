@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
 from kvraft.node.core import Core
 from kvraft.node.ports import Disk
 from kvraft.node.proposals import Proposals

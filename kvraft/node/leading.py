@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Protocol
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION
 from kvraft.node.core import Core
@@ -32,7 +33,6 @@ from kvraft.node.trail import Trail
 from kvraft.raft.events import CommitWanted, Propose, RequestRead
 from kvraft.raft.ready import Ready, Refusal
 from kvraft.raft.types import NodeId
-from kvraft.reasons import Reason
 
 
 class Leader(Core, Protocol):

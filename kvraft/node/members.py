@@ -5,7 +5,7 @@ is known what became of a change.
 
 A leader does two things unasked, one at a time: it notes which data directory each member has come with, so
 that a node which has lost its own cannot return unnoticed and vote twice, and which version it runs
-(`kvraft.levels`); and it lets a learner vote once it has kept up for a while.
+(`kvraft.node.levels`); and it lets a learner vote once it has kept up for a while.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from kvraft import levels
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.node import levels
 from kvraft.node.core import Core
 from kvraft.node.forwarding import Changed, ChangeRequest, ForwardedChange
 from kvraft.node.membership import OnChanged
@@ -35,7 +36,6 @@ from kvraft.raft.events import (
 from kvraft.raft.membership import moves
 from kvraft.raft.ready import Refusal
 from kvraft.raft.types import NodeId
-from kvraft.reasons import Reason
 from kvraft.v1 import cluster_pb2
 
 LOOK_INTERVAL_MS = 500

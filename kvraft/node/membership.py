@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.ready import Ready, Refusal
 from kvraft.raft.types import Entry, Index, Term

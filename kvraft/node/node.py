@@ -15,13 +15,14 @@ from functools import lru_cache
 from math import inf
 from types import MappingProxyType
 
-from kvraft import errors, levels
-from kvraft.errors import RequestError
-from kvraft.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import NUMBER_MAX
 from kvraft.machine.caller import Caller
 from kvraft.machine.results import Answer, Failed
+from kvraft.metrics.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
+from kvraft.node import levels
 from kvraft.node.alarms import Alarms
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from kvraft import levels
-from kvraft.copyable import Copyable
+from kvraft.api.copyable import Copyable
 from kvraft.machine.snapshot_check import SnapshotCheck
+from kvraft.node import levels
 from kvraft.node.replica import Replica
 from kvraft.raft.messages import InstallSnapshot
 

@@ -34,12 +34,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import takewhile
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Answer
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.types import NodeId, Term
-from kvraft.reasons import Reason
 
 LOSS_SUSPECTED_MS = 500
 """A leader that works has applied what it was given long before."""

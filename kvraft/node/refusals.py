@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.compares import COMPARED_KEYS_MAX
 from kvraft.machine.results import Failed
 from kvraft.machine.txn import ANSWER_BYTES_MAX, DELETED_KEYS_MAX
 from kvraft.machine.work import COMMAND_WORK_MAX
-from kvraft.reasons import Reason
 
 _LIMITED = {
     COMMAND_WORK_MAX: "keys in all, where each further 4 KiB of a value count as one more",

@@ -14,9 +14,11 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from kvraft import errors, levels
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.machine import Machine
+from kvraft.node import levels
 from kvraft.node.applying import Applying
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
@@ -56,7 +58,6 @@ from kvraft.raft.progress import LONG_AGO_MS
 from kvraft.raft.ready import Ready, Role, RoleChange
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import NodeId, Standing
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import InstalledSnapshot, LogStorage, LogWrite, ReadableState, StateStore
 
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from kvraft.errors import RequestError
-from kvraft.histogram import Histogram
+from kvraft.api.errors import RequestError
 from kvraft.machine.results import Answer
+from kvraft.metrics.histogram import Histogram
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress

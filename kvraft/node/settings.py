@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft import levels
+from kvraft.node import levels
 from kvraft.raft.configuration import Build
 from kvraft.storage.interfaces import HistoryLimits
 

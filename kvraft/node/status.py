@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kvraft import levels
-from kvraft.limits import NUMBER_MAX
+from kvraft.api.limits import NUMBER_MAX
+from kvraft.node import levels
 from kvraft.node.replica import Replica
 from kvraft.raft.configuration import Member
 from kvraft.raft.ready import Role

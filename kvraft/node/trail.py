@@ -12,7 +12,7 @@ from kvraft.raft.types import Entry, Index, NodeId
 
 
 class Trail:
-    """Is told where entries are. This one follows none (`kvraft.tracing` has the other one)."""
+    """Is told where entries are. This one follows none (`kvraft.server.tracing` has the other one)."""
 
     def follow(self, index: Index, traces: Iterable[str]) -> None:
         """This node has the entry now: it has proposed it, or was sent it."""

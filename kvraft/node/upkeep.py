@@ -13,7 +13,8 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Protocol
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.node.core import Core
 from kvraft.node.erasures import ErasureProgress, Erasures, cleanable_revision
 from kvraft.node.growth import Growth
@@ -22,7 +23,6 @@ from kvraft.node.space import Room
 from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.types import Fullness, Index, SnapshotMetadata
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import Cleaned, DiskSpace, InstalledSnapshot, LogStorage
 
 OnInstalled = Callable[[bool], None]

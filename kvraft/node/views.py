@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.node.sharing import CONNECTION, Share
 from kvraft.storage.interfaces import StateView
 

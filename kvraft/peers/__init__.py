@@ -16,7 +16,6 @@ correct node sends is refused and named.
     founding            a cluster begins only if there is none, when its initial members have met
     streams             the two ends of a stream that lives as long as both nodes do
     convert             between the algorithm's messages and their protobuf form
-    forwarded_commands  what a follower may propose
     snapshots           a state as rows, sent and received
     channels            options and limits of connections to peers
 """

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2
 from kvraft.machine.machine import TIME_MS_MAX
 from kvraft.node.divergence import DigestAnswer, DigestMessage, DigestQuestion, DivergenceFound
@@ -35,7 +36,6 @@ from kvraft.raft.messages import (
     TimeoutNow,
 )
 from kvraft.raft.types import Entry, EntryKind, Fullness, Index, NodeId, Standing, Term
-from kvraft.reasons import Reason
 from kvraft.v1 import cluster_pb2
 
 StreamedRequest = AppendEntries | Heartbeat | TimeoutNow

@@ -17,9 +17,9 @@ import grpc.aio
 import structlog
 
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
-from kvraft.members import AddressBook
 from kvraft.node.divergence import DigestMessage
 from kvraft.node.forwarding import ForwardAnswer, ForwardRequest
+from kvraft.node.initial_members import AddressBook
 from kvraft.node.node import Node
 from kvraft.peers import convert, snapshots
 from kvraft.peers.channels import channel

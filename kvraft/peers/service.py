@@ -3,30 +3,29 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, NoReturn, TypeVar
 
 import grpc
 import grpc.aio
 import structlog
 
-from kvraft import levels
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
-from kvraft.levels import FeatureLevelError
 from kvraft.machine.snapshot_check import SnapshotCheck
+from kvraft.node import levels
 from kvraft.node.forwarding import ForwardedGroup, GroupRefused
+from kvraft.node.levels import FeatureLevelError
 from kvraft.node.node import Node
 from kvraft.node.offers import SnapshotRefusedError, check_offer
 from kvraft.peers import convert, snapshots
 from kvraft.peers.convert import PeerProtocolError
-from kvraft.peers.forwarded_commands import check_commands
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.streams import ACCEPTED, REMOVED, InboundStreams
 from kvraft.raft import messages
 from kvraft.raft.events import Unreachable
-from kvraft.raft.types import Index, NodeId, SnapshotMetadata
-from kvraft.reasons import Reason
+from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
 from kvraft.storage.errors import ExhaustedError, StorageError
 from kvraft.storage.interfaces import SnapshotReceiver
 from kvraft.tls.peer_names import is_of
@@ -46,8 +45,11 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         node: Node,
         network: PeerNetwork,
         new_receiver: Callable[[], SnapshotReceiver],
+        check_commands: Callable[[Sequence[bytes], Term], None],
     ) -> None:
-        """`new_receiver` begins a state beside the current one; called in a thread."""
+        """`new_receiver` begins a state beside the current one; called in a thread. `check_commands`
+        validates forwarded commands."""
+        self._check_commands = check_commands
         self._node = node
         self._network = network
         self._new_receiver = new_receiver
@@ -123,7 +125,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
 
     def _may_propose(self, sender: NodeId, group: ForwardedGroup) -> bool:
         try:
-            check_commands(group.commands, group.term)
+            self._check_commands(group.commands, group.term)
         except RequestError as error:
             self._network.refuse(sender, f"forwards what is no command: {error}")
             self._network.answer(

@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 
 import click
 
-from kvraft.config_flags import config_flags, or_refuse, read_flags
-from kvraft.usage import check_python, refuse
+from kvraft.config.flags import config_flags, or_refuse, read_flags
+from kvraft.process.usage import check_python, refuse
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from multiprocessing import get_context
 from pathlib import Path
 
-from kvraft import exit_codes
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.machine import read_revision
+from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, EntryKind, Index, Standing, Term
 from kvraft.storage.data_directory import FORMAT_VERSION, DataDirectory

@@ -15,13 +15,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvraft import levels
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import NUMBER_MAX
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users import revocations
-from kvraft.members import new_incarnation
+from kvraft.node import levels
+from kvraft.node.initial_members import new_incarnation
 from kvraft.raft.configuration import Configuration, Member, NodeId
 from kvraft.raft.types import EntryKind, HardState, SnapshotMetadata, Standing, Term
 from kvraft.rescue.inspection import entries_after

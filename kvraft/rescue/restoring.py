@@ -19,17 +19,17 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvraft import levels
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.erasures import erased_after
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, read_parts, verify
-from kvraft.config import ServerConfig
+from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import NUMBER_MAX
 from kvraft.machine.users import auth, keys
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.rows import users_after
-from kvraft.members import first_members, new_incarnation
+from kvraft.node import levels
+from kvraft.node.initial_members import first_members, new_incarnation
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, SnapshotMetadata, Term
 from kvraft.rescue.new_cluster import begin_cluster

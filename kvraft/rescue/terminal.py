@@ -9,12 +9,12 @@ from pathlib import Path
 
 import click
 
-from kvraft import exit_codes
+from kvraft.api.invitation import Invitation
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.errors import BackupError
-from kvraft.config import ServerConfig
-from kvraft.invitation import Invitation
-from kvraft.limits import NUMBER_MAX
+from kvraft.config.settings import ServerConfig
 from kvraft.machine.errors import UnknownCommandError
+from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
 from kvraft.rescue import restoring
 from kvraft.rescue.inspection import Found, Unreadable, inspect, survivor

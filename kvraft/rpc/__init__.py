@@ -1,6 +1,6 @@
 """The wire for clients: what comes over gRPC is checked, asked of the node, and answered.
 
-    a call -> `gate` lets its operation in, of which `kvraft.operations` has a row
+    a call -> `gate` lets its operation in, of which `kvraft.api.operations` has a row
            -> `writes` makes it a command of the log, and the result a response; or its service reads
            -> whatever fails is a status with a reason (`failures`)
 
@@ -36,4 +36,6 @@ log needs no code here.
     header, freshness, sending, outbox   what answers have in common
     failures           exceptions as errors
     connections        how the kernel ends a connection
+
+`forwarded_commands` validates the commands that followers forward to the leader.
 """

@@ -6,10 +6,10 @@ import structlog
 from google.protobuf import text_format
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.serving import Serving
-from kvraft.operations import Operation
 
 SUBJECT_BYTES_MAX = 200
 """Of a request as it is remembered."""

@@ -21,15 +21,15 @@ from weakref import WeakValueDictionary
 
 import grpc.aio
 
-from kvraft.authorization import ANONYMOUS, CLIENT_HEADER, token_in
-from kvraft.errors import RequestError
+from kvraft.api.authorization import ANONYMOUS, CLIENT_HEADER, token_in
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import features
 from kvraft.machine.caller import Caller
 from kvraft.machine.users import auth, keys, revocations
 from kvraft.node.serving import Serving
-from kvraft.operations import Operation
-from kvraft.reasons import Reason
 from kvraft.rpc.callers import (
     EXPIRED,
     TOKEN_CHARACTERS_MAX,

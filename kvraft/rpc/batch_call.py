@@ -14,9 +14,9 @@ from typing import Any, NoReturn
 
 import grpc.aio
 
-from kvraft.errors import RequestError
-from kvraft.limits import BATCH_CALL_MAX
-from kvraft.reasons import UNREAD, Reason
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import BATCH_CALL_MAX
+from kvraft.api.reasons import UNREAD, Reason
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.gate import CARRIED_ANSWER_BYTES, CarriedContext, Context, Gate
 from kvraft.rpc.rules import check_count, check_request_size

@@ -7,10 +7,10 @@ from typing import NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.api.reasons import Reason
 from kvraft.machine.caller import NOBODY, Caller
-from kvraft.operations import Operation
-from kvraft.reasons import Reason
 from kvraft.wire.pace import Pace
 
 TOKEN_CHARACTERS_MAX = 12 << 10

@@ -17,11 +17,11 @@ from typing import Any
 import grpc.aio
 import structlog
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.caller import NOBODY
 from kvraft.node.sharing import CALLER, CONNECTION, Share
-from kvraft.reasons import Reason
 from kvraft.rpc import connections
 from kvraft.rpc.callers import Credentials, Judgement, LatestCredentials, Refused
 from kvraft.rpc.meters import Meters
@@ -96,7 +96,7 @@ class Calls:
             raise errors.overloaded(self.under_way.refusal(connection, "calls and streams"))
         call = Call(self, connection)
         # Not gRPC's own `add_done_callback`: by it the call holds itself and all its buffers, some 30 KiB,
-        # until a collection, which is rare (`kvraft.server`).
+        # until a collection, which is rare (`kvraft.server.main`).
         task = asyncio.current_task()
         assert task is not None
         task.add_done_callback(call.end)

@@ -11,16 +11,16 @@ from collections.abc import Sequence
 import grpc
 from google.protobuf.message import Message
 
-from kvraft import levels
-from kvraft.errors import RequestError
-from kvraft.invitation import Invitation
-from kvraft.members import AddressBook
+from kvraft.api.errors import RequestError
+from kvraft.api.invitation import Invitation
+from kvraft.api.reasons import Reason
+from kvraft.node import levels
+from kvraft.node.initial_members import AddressBook
 from kvraft.node.members import invited
 from kvraft.node.serving import Serving
 from kvraft.node.status import member_of
 from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
-from kvraft.reasons import Reason
 from kvraft.rpc.backups import send_backup
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.header import ResponseHeaders

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Iterator
 from urllib.parse import unquote
 
-from kvraft.descriptors import open_descriptors
+from kvraft.process.descriptors import open_descriptors
 
 Address = tuple[str, int]
 

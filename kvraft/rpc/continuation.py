@@ -15,15 +15,15 @@ import hashlib
 from collections.abc import Sequence
 from weakref import WeakValueDictionary
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX, REMEMBERED_MS, VALUE_BYTES_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX, REMEMBERED_MS, VALUE_BYTES_MAX
 from kvraft.machine import keys
 from kvraft.machine.results import Answer, Failed, ListResult, returned_bytes
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
-from kvraft.reasons import Reason
 from kvraft.rpc.rules import Write
 
 LEVEL = 2

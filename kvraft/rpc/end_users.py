@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.api.reasons import Reason
 from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.users import groups, revocations
 from kvraft.node.serving import Serving
-from kvraft.operations import Operation
-from kvraft.reasons import Reason
 from kvraft.rpc.request_fields import Field, Kind, fields_of
 from kvraft.v1 import cluster_pb2, message_pb2, operation_pb2, session_pb2
 from kvraft.wire.pace import Pace

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvraft.errors import RequestError
-from kvraft.reasons import Reason
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.storage.errors import StorageError
 from kvraft.wire.status import unexpected
 

@@ -2,8 +2,8 @@
 
 The gate counts each call against its connection's share, decodes its request, admits it, and accounts for its
 answer. Whatever a handler raises ends here, as a status with a reason. What a request carries (commands of a
-batch, operations of a transaction, frames of a stream) is admitted where it is read. `kvraft.operations` has
-a row for each.
+batch, operations of a transaction, frames of a stream) is admitted where it is read. `kvraft.api.operations`
+has a row for each.
 
 To gRPC every method is one whose requests are a stream: then a handler begins with the headers, and not with
 the first message, so that who is refused need not send it.
@@ -26,10 +26,11 @@ import grpc.aio
 import structlog
 from google.protobuf.message import DecodeError, Message
 
-from kvraft import errors, levels
-from kvraft.errors import RequestError
-from kvraft.operations import Operation, of_rpc, operations
-from kvraft.reasons import UNREAD, Reason
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation, of_rpc, operations
+from kvraft.api.reasons import UNREAD, Reason
+from kvraft.node import levels
 from kvraft.rpc.callers import Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
 from kvraft.rpc.failures import request_error_of
@@ -302,7 +303,7 @@ class Gate(grpc.GenericRpcHandler):
         are counted by `name`.
 
         Its frames go when it ends its call. gRPC keeps the exception of an abort with the call, until a
-        collection, which is rare (`kvraft.server`); its traceback would keep the frames, and these the
+        collection, which is rare (`kvraft.server.main`); its traceback would keep the frames, and these the
         request and the answer."""
 
         meter = self.calls.meters.calls[name]

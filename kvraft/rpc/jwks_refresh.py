@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 import structlog
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.users import auth, keys
 from kvraft.node.serving import Serving

@@ -7,10 +7,10 @@ from collections import OrderedDict
 from hashlib import sha256
 from weakref import WeakValueDictionary
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.caller import Caller
 from kvraft.machine.users import auth, keys, revocations
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc.callers import EXPIRED, Refused
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwt_verifier import InvalidTokenError, JwtVerifier, UnknownKeyError

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from kvraft.machine.keys import prefix_end
-from kvraft.operations import operations
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, check_count, check_request_size, invalid, number, numbered

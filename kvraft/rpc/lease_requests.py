@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.machine.leases import Lease
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page

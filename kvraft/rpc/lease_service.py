@@ -10,14 +10,14 @@ from itertools import islice
 import grpc
 from google.protobuf.message import Message
 
-from kvraft import errors
+from kvraft.api import errors
+from kvraft.api.reasons import Reason
 from kvraft.machine import leases
 from kvraft.machine.leases import Lease
 from kvraft.machine.results import Failed
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
-from kvraft.reasons import Reason
 from kvraft.rpc import gate
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders

@@ -11,7 +11,7 @@ import struct
 
 from xxhash import xxh3_64
 
-from kvraft.limits import NUMBER_MAX
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.raft.types import Entry, Index
 from kvraft.storage.interfaces import LogStorage
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kvraft.addresses import parse_address
+from kvraft.api.addresses import parse_address
 from kvraft.node import succession
 from kvraft.rpc.rules import invalid
 from kvraft.v1 import cluster_pb2

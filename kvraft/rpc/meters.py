@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol
 
 import structlog
 
-from kvraft.histogram import COUNTS, REQUEST_SECONDS, Histogram
+from kvraft.metrics.histogram import COUNTS, REQUEST_SECONDS, Histogram
 from kvraft.node.sharing import CONNECTION
 from kvraft.node.stages import STAGES
 
@@ -29,7 +29,7 @@ class TracedCall(Protocol):
 
 
 class Tracer(Protocol):
-    """Makes spans of calls (`kvraft.tracing`)."""
+    """Makes spans of calls (`kvraft.server.tracing`)."""
 
     def begin(self, name: str, parents: Iterable[str]) -> TracedCall | None: ...
 
@@ -51,7 +51,7 @@ class CallMeter:
         self._meters = meters
         self.under_way = 0
         self.ended: Counter[str] = Counter()
-        """By the name of the reason (`kvraft.reasons`), `SUCCEEDED` or `GIVEN_UP`."""
+        """By the name of the reason (`kvraft.api.reasons`), `SUCCEEDED` or `GIVEN_UP`."""
         self.seconds = Histogram(REQUEST_SECONDS)
         """Of those with one answer; a stream takes as long as it is wanted."""
 

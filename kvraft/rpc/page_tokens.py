@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import xxhash
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.rpc.rules import invalid
 
 # token version, revision, hash of the query; then what the next page begins after

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Protocol, TypeVar
 
-from kvraft.limits import USER_ID_BYTES_MAX
+from kvraft.api.limits import USER_ID_BYTES_MAX
 from kvraft.rpc import page_tokens
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.rules import check_page_size

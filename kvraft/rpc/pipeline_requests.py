@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import KEY_BYTES_MAX, LIST_WORK_MAX, VALUE_BYTES_MAX
+from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import KEY_BYTES_MAX, LIST_WORK_MAX, VALUE_BYTES_MAX
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.node.estimate import of_command, of_user_data
 from kvraft.node.refusals import request_error
-from kvraft.operations import operations
 from kvraft.rpc import gate, rules
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.kv_requests import check_key

@@ -14,13 +14,13 @@ from collections.abc import AsyncIterator
 import grpc
 from google.protobuf.message import Message
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine import keys
 from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc import batch_call, pipeline_requests
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.continuation import BatchWriter

@@ -7,9 +7,9 @@ from typing import Any
 import grpc.aio
 from google.protobuf.message import Message
 
-from kvraft.authorization import FIND_LEADER_HEADER
-from kvraft.errors import RequestError
-from kvraft.reasons import Reason
+from kvraft.api.authorization import FIND_LEADER_HEADER
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.rpc.calls import CALL
 from kvraft.v1 import cluster_pb2, message_pb2
 

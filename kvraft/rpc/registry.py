@@ -13,7 +13,7 @@ import grpc
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 
-from kvraft.operations import contract
+from kvraft.api.operations import contract
 from kvraft.rpc.writes import TRANSLATIONS, Writes
 
 _HANDLER: dict[tuple[bool, bool], Callable[..., grpc.RpcMethodHandler[Any, Any]]] = {

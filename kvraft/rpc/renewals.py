@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.results import Answer, RenewLeasesResult

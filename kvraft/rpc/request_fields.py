@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
-from kvraft.operations import Operation
+from kvraft.api.operations import Operation
 from kvraft.v1 import kv_pb2, pipeline_pb2
 
 Read = Callable[[Any], Sequence[Any]]

@@ -11,11 +11,11 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.api.reasons import Reason
 from kvraft.machine.caller import Caller
 from kvraft.machine.keys import prefix_end
-from kvraft.operations import Operation
-from kvraft.reasons import Reason
 from kvraft.rpc.kv_requests import Bounds, check_range
 from kvraft.rpc.request_fields import Field, Kind, fields_of
 from kvraft.rpc.rules import invalid

@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import REQUEST_BYTES_MAX
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import REQUEST_BYTES_MAX
-from kvraft.operations import operations
-from kvraft.reasons import Reason
 from kvraft.v1 import common_pb2
 
 IDEMPOTENCY_KEY_BYTES = range(16, 65)

@@ -7,7 +7,7 @@ import asyncio
 import grpc
 from google.protobuf.message import Message
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.redaction import redact
 from kvraft.v1 import message_pb2

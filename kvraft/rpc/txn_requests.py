@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import TXN_OPERATIONS_MAX, VALUE_BYTES_MAX
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import TXN_OPERATIONS_MAX, VALUE_BYTES_MAX
 from kvraft.rpc import gate, kv_requests, rules
 from kvraft.rpc.rules import PAGE_SIZE_MAX, Write, invalid, within
 from kvraft.v1 import kv_pb2

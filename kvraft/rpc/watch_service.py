@@ -14,7 +14,8 @@ from functools import partial
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine import keys
 from kvraft.machine.records import KvRecord
 from kvraft.node.serving import Serving
@@ -27,7 +28,6 @@ from kvraft.node.watches.watching import (
     WatchOrder,
     WatchStream,
 )
-from kvraft.reasons import Reason
 from kvraft.rpc import gate
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.key_pages import key_value

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
+from kvraft.api.operations import carried
 from kvraft.machine.results import Result
 from kvraft.node.serving import Serving
-from kvraft.operations import carried
 from kvraft.rpc import (
     kv_requests,
     kv_responses,

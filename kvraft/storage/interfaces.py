@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from kvraft.copyable import Copyable
+from kvraft.api.copyable import Copyable
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, HardState, Index, SnapshotMetadata, Term
 

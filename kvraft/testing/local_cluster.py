@@ -16,7 +16,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from kvraft.child_nodes import (
+from kvraft.client import KvraftError, Role, SyncClient
+from kvraft.local.child_nodes import (
     TemporaryDirectory,
     gateway_log_path,
     log_path,
@@ -24,13 +25,12 @@ from kvraft.child_nodes import (
     start_gateway,
     start_node,
 )
-from kvraft.client import KvraftError, Role, SyncClient
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.tls.files import TlsFiles
 
 if TYPE_CHECKING:
     from kvraft.local.auth import LocalAuth
-    from kvraft.tls.local import LocalCertificates
+    from kvraft.local.certs import LocalCertificates
 
 START_S = 60.0
 """How long a leader may take to be there, on however slow a machine."""
@@ -176,7 +176,7 @@ class LocalCluster:
         self._directory = TemporaryDirectory("kvraft-")
         try:
             if self._is_secure:
-                from kvraft.tls.local import LocalCertificates  # imports server modules
+                from kvraft.local.certs import LocalCertificates  # imports server modules
 
                 self._certificates = LocalCertificates(self._path / "certs", self._members)
             for node_id in self._members:

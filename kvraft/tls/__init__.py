@@ -4,12 +4,9 @@
     credentials   what gRPC makes of them, for a port and for who connects
     validation    checks that predict whether handshakes with a certificate will succeed
     renewal       looks at them while they are in use
-    node          the links of one node: its two ports, and the way to its peers
     peer_names    whether a peer's certificate is that of the member it speaks for
     authority     certificates for development and small installations
-    local         those of a cluster of child processes on this machine
     description   what a certificate says, and how long it lives
-    commands      both on the command line: `kvraft certs`
 
 Without a single setting everything is plaintext, and a node then listens on this machine only.
 """

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kvraft import text_files
+from kvraft.api import text_files
 from kvraft.tls.files import TlsError, TlsFiles
 
 AUTHORITY_LIFE = timedelta(days=3_650)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from kvraft import text_files
+from kvraft.api import text_files
 from kvraft.tls.files import TlsError
 
 

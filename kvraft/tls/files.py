@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvraft import text_files
+from kvraft.api import text_files
 
 
 class TlsError(ValueError):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kvraft.addresses import parse_address
+from kvraft.api.addresses import parse_address
 
 ALTERNATIVE_NAMES = "x509_subject_alternative_name"
 

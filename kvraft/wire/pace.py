@@ -8,8 +8,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from kvraft.errors import RequestError
-from kvraft.reasons import Reason
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 
 
 class Pace:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import grpc.aio
 
-from kvraft.addresses import AddressError
+from kvraft.api.addresses import AddressError
 from kvraft.tls.credentials import PortCredentials
 
 LOCAL = "unix:"

@@ -17,8 +17,8 @@ from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2
 from grpc_status import rpc_status
 
-from kvraft.errors import RequestError
-from kvraft.reasons import DOMAIN, Reason
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import DOMAIN, Reason
 
 DETAILS_TRAILER = "grpc-status-details-bin"
 """Holds the whole status, a `google.rpc.Status`."""

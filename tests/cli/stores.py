@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from redis import Redis
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from tests.cluster.harness import until
 
 

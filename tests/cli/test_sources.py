@@ -10,7 +10,7 @@ import pytest
 from redis import RedisCluster
 
 from kvctl.commands import import_
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.tls.authority import Authorities
 from tests.cli.served import Served
 from tests.cli.stores import EtcdServer, RedisServer, etcd_server, redis_cluster, redis_server

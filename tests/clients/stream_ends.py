@@ -9,8 +9,8 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from kvraft.errors import RequestError
-from kvraft.reasons import UNREAD, Reason
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import UNREAD, Reason
 from kvraft.v1 import client_pb2, client_pb2_grpc, pipeline_pb2_grpc
 from kvraft.wire.status import to_status
 from tests.clients.driver import Driver, Refused

@@ -12,7 +12,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.harness import PATIENCE_S
 

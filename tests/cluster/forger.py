@@ -8,8 +8,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from kvraft import levels
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
+from kvraft.node import levels
 from kvraft.peers import convert
 from kvraft.peers.snapshots import RowsChecksum
 from kvraft.raft.configuration import Configuration

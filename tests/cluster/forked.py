@@ -17,7 +17,7 @@ from pathlib import Path
 from kvraft import __main__ as program
 
 program.import_structlog()
-for module in ("kvraft.commands", "kvraft.server", "uvloop"):
+for module in ("kvraft.commands.main", "kvraft.server.main", "uvloop"):
     __import__(module)
 
 _FORKS = multiprocessing.get_context("forkserver")

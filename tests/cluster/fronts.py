@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
 

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import grpc
 
-from kvraft.child_nodes import loopback_members, serve_command
 from kvraft.client import Client, KeyRange, KvraftError, Role, Status, TlsFiles
 from kvraft.local.auth import LocalAuth
+from kvraft.local.certs import LocalCertificates
+from kvraft.local.child_nodes import loopback_members, serve_command
 from kvraft.tls.credentials import CallerCredentials
-from kvraft.tls.local import LocalCertificates
 from tests.cluster.forked import ForkedNode
 
 PATIENCE_S = 60.0

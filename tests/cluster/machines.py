@@ -15,7 +15,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from kvraft.child_nodes import loopback_members
+from kvraft.local.child_nodes import loopback_members
 from kvraft.rescue.terminal import WORDS
 from tests.cluster.harness import PATIENCE_S, until
 from tests.docs.blocks import ROOT, blocks_of

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Any
 
+from kvraft.api.reasons import Reason
 from kvraft.client import Grant, InvalidArgument, NotFound, SyncClient
-from kvraft.reasons import Reason
 from kvraft.v1 import group_pb2
 from tests.cluster.fronts import Front
 from tests.cluster.harness import PATIENCE_S, Cluster

@@ -17,9 +17,9 @@ from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2
 from grpc_status import rpc_status
 
+from kvraft.api.operations import carried
 from kvraft.gateway.routes import routes
 from kvraft.gateway.unary import unary_methods
-from kvraft.operations import carried
 from kvraft.v1 import pipeline_pb2, pipeline_pb2_grpc, user_data_pb2
 from tests.cluster.fronts import Front, bearer
 from tests.cluster.harness import PATIENCE_S

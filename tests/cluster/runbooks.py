@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from kvraft import exit_codes
+from kvraft.process import exit_codes
 from kvraft.rescue.terminal import WORDS
 from tests.cluster.harness import PATIENCE_S, Cluster
 from tests.docs.blocks import ROOT, blocks_of

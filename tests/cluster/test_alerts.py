@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from kvraft import exit_codes
 from kvraft.client import ResourceExhausted
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
+from kvraft.process import exit_codes
 from kvraft.tls.authority import Authorities
 from tests.certificates import Issued, issue
 from tests.cluster.harness import Cluster, Load, eventually

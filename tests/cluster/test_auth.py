@@ -14,6 +14,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from jwt.algorithms import OKPAlgorithm
 
+from kvraft.api.operations import contract
 from kvraft.client import (
     Access,
     AuditAction,
@@ -26,7 +27,6 @@ from kvraft.client import (
     Unauthenticated,
     Users,
 )
-from kvraft.operations import contract
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, run
 
 pytestmark = pytest.mark.slow

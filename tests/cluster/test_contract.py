@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
-from kvraft.limits import NUMBER_MAX
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.v1 import client_pb2, client_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 from tests.cluster.fronts import Reach, either_way
 from tests.cluster.harness import Cluster, eventually

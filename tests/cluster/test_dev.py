@@ -14,10 +14,10 @@ from pathlib import Path
 import grpc
 import pytest
 
-from kvraft import exit_codes
 from kvraft.etcd.v3.rpc_pb2 import PutRequest
 from kvraft.etcd.v3.rpc_pb2_grpc import KVStub
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
+from kvraft.process import exit_codes
 
 PATIENCE_S = 60
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from kvraft import exit_codes
 from kvraft.client import KvraftError, SyncClient, TlsFiles
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
+from kvraft.process import exit_codes
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import Front
 from tests.cluster.harness import PATIENCE_S

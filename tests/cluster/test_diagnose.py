@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kvctl.commands.diagnose import OPS_PATHS
 from kvraft.client import KeyRange
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from tests.cluster.harness import Cluster, Load, run
 
 CANARY = "canary-7f3a"

@@ -18,7 +18,7 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from kvraft.client import Client, KeyRange
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.v1 import (

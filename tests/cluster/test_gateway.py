@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import EVENTS, Answer, Front, front, secured_front
 from tests.cluster.harness import PATIENCE_S

@@ -7,7 +7,7 @@ from urllib.request import urlopen
 import pytest
 
 from kvraft.client import Access, Grant, KeyRange, SyncClient
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import front
 from tests.cluster.harness import until

@@ -14,8 +14,8 @@ import pytest
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import ClientConnection, connect
 
-from kvraft import descriptors
 from kvraft.client import SyncClient
+from kvraft.process import descriptors
 from kvraft.wire.servers import CONNECTION_STREAMS_MAX
 from tests.cluster.fronts import EVENTS, Front, front
 from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags, until

@@ -14,10 +14,10 @@ import grpc.aio
 import pytest
 
 from kvraft.client import Client, KeyRange, TlsFiles
+from kvraft.local.certs import HOSTS
 from kvraft.testing import LocalCluster
 from kvraft.tls.authority import Authorities
 from kvraft.tls.credentials import CallerCredentials
-from kvraft.tls.local import HOSTS
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
 from tests.cluster.fronts import Front, secured_front
 from tests.cluster.harness import PATIENCE_S

@@ -15,7 +15,7 @@ from urllib.parse import quote
 import pytest
 
 from kvraft.gateway.grpc_frames import framed
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from kvraft.v1 import kv_pb2, lease_pb2, message_pb2
 from tests.cluster.fronts import Front, bearer, front, secured_front

@@ -10,9 +10,9 @@ import grpc
 import grpc.aio
 import pytest
 
-from kvraft import levels
 from kvraft.client import KeyRange, ResourceExhausted
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
+from kvraft.node import levels
 from kvraft.peers import convert
 from kvraft.testing import LocalCluster
 from kvraft.v1 import kv_pb2, kv_pb2_grpc

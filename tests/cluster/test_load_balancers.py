@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import Client
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from tests.cluster.fronts import Front, front
 from tests.cluster.harness import PATIENCE_S, Cluster
 

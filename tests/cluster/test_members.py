@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from kvraft import exit_codes
-from kvraft.addresses import MemberAddresses
-from kvraft.child_nodes import loopback_members
+from kvraft.api.addresses import MemberAddresses
 from kvraft.client import STALE, AtLeast, Client, NotFound, RefusedError
+from kvraft.local.child_nodes import loopback_members
+from kvraft.process import exit_codes
 from kvraft.version import __version__
 from tests.cluster.harness import Cluster, Load, eventually, run
 

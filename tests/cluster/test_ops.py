@@ -11,8 +11,8 @@ import pytest
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from kvraft.client import NotFound
-from kvraft.ops.metrics import METRICS
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
+from kvraft.server.ops.metrics import METRICS
 from tests.cluster.harness import Cluster, eventually
 
 pytestmark = pytest.mark.slow

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from tests.cluster.harness import PATIENCE_S, until
 
 pytestmark = pytest.mark.slow
@@ -70,7 +70,7 @@ def test_nothing_is_left_of_a_cluster_whose_test_run_was_killed(number: signal.S
 
 FORKING = """
 import os, signal
-from kvraft.child_nodes import TemporaryDirectory
+from kvraft.local.child_nodes import TemporaryDirectory
 with TemporaryDirectory("kvraft-") as directory:
     child = os.fork()
     if not child:

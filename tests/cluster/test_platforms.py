@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from tests.cluster.test_dev_auth import dev
 
 IMPORT_EVERYTHING = """

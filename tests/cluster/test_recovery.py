@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from kvraft import exit_codes
 from kvraft.client import STALE, AlarmKind, Client, KvraftError, Unavailable
+from kvraft.process import exit_codes
 from tests.cluster.harness import Cluster, eventually
 from tests.cluster.offline import put_offline
 from tests.cluster.runbooks import follow

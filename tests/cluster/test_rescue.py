@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from kvraft.addresses import MemberAddresses
-from kvraft.child_nodes import loopback_members
+from kvraft.api.addresses import MemberAddresses
 from kvraft.client import KvraftError
+from kvraft.local.child_nodes import loopback_members
 from kvraft.rescue.terminal import WORDS
 from tests.cluster.harness import Cluster, eventually, run
 from tests.cluster.runbooks import follow

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import Client, SyncClient, TlsFiles, Unavailable
+from kvraft.local.certs import HOSTS
 from kvraft.testing import LocalCluster, local_cluster
 from kvraft.tls.authority import Authorities
-from kvraft.tls.local import HOSTS
 from tests.certificates import SERVER, Issued, issue
 from tests.cluster.harness import PATIENCE_S, eventually
 

@@ -6,8 +6,8 @@ import asyncio
 import signal
 from pathlib import Path
 
-from kvraft import exit_codes
 from kvraft.client import RefusedError
+from kvraft.process import exit_codes
 from tests.cluster.harness import Cluster, eventually
 
 

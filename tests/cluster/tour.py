@@ -14,10 +14,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from kvraft import exit_codes
-from kvraft.addresses import MemberAddresses
-from kvraft.child_nodes import loopback_members
+from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Client
+from kvraft.local.child_nodes import loopback_members
+from kvraft.process import exit_codes
 from tests.cluster.harness import Cluster, Load, eventually
 
 RECEIVERS = 16

@@ -11,9 +11,10 @@ import sys
 from typing import NoReturn
 from unittest import mock
 
-from kvraft import levels, operations
+from kvraft.api import operations
 from kvraft.machine import kv
 from kvraft.machine.errors import UnknownCommandError
+from kvraft.node import levels
 from kvraft.raft.configuration import Build
 from kvraft.v1 import operation_pb2
 

@@ -17,15 +17,15 @@ import kvctl
 import kvraft
 from kvctl.exit_codes import ExitCode
 from kvctl.root import kvctl as kvctl_command
-from kvraft import exit_codes
-from kvraft.commands import main as kvraft_command
-from kvraft.config import environment_variable
-from kvraft.config_values import FORMER_KEYS, KEYS
+from kvraft.api.reasons import Reason
+from kvraft.commands.main import main as kvraft_command
+from kvraft.config.settings import environment_variable
+from kvraft.config.values import FORMER_KEYS, KEYS
 from kvraft.gateway.metrics import METRICS as GATEWAY_METRICS
-from kvraft.gateway.policy import Policy
 from kvraft.gateway.routes import routes
-from kvraft.ops.metrics import METRICS as NODE_METRICS
-from kvraft.reasons import Reason
+from kvraft.process import exit_codes
+from kvraft.proxy.policy import Policy
+from kvraft.server.ops.metrics import METRICS as NODE_METRICS
 from tests.compat.python_api import exports
 
 FROZEN = Path(__file__).parent / "frozen"

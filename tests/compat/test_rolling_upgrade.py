@@ -14,8 +14,9 @@ from unittest import mock
 import pytest
 
 import kvraft
-from kvraft import exit_codes, levels
 from kvraft.client import Client, RefusedError, Unauthenticated
+from kvraft.node import levels
+from kvraft.process import exit_codes
 from tests.cluster.fronts import front
 from tests.cluster.harness import Cluster, Load, eventually, tls_flags
 from tests.compat.releases import CURRENT, Tree

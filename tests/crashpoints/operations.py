@@ -12,8 +12,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from kvraft import exit_codes
 from kvraft.client import KeyRange, KvraftError
+from kvraft.process import exit_codes
 from tests.cluster.harness import Cluster, eventually
 from tests.cluster.unary import UnaryClient
 from tests.crashpoints.strace import Point

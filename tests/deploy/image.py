@@ -15,7 +15,7 @@ import time
 import urllib.request
 from pathlib import Path
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.version import __version__
 
 ROOT = Path(__file__).parents[2]

@@ -14,9 +14,9 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from kvraft.config import ServerConfig, environment_variable, load_config
-from kvraft.config_values import KEYS
-from kvraft.invitation import Invitation
+from kvraft.api.invitation import Invitation
+from kvraft.config.settings import ServerConfig, environment_variable, load_config
+from kvraft.config.values import KEYS
 
 HERE = Path(__file__).parent
 CHART = HERE.parents[1] / "deploy" / "helm" / "kvraft"

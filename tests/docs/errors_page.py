@@ -1,4 +1,4 @@
-"""Writes docs/errors.md from `kvraft.reasons`: `make docs`."""
+"""Writes docs/errors.md from `kvraft.api.reasons`: `make docs`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import grpc
 
+from kvraft.api.reasons import Reason
 from kvraft.client.wire.status import error_of_batch
-from kvraft.reasons import Reason
 from kvraft.v1 import pipeline_pb2
 from tests.docs.blocks import ROOT
 
@@ -16,7 +16,7 @@ PATH = ROOT / "docs" / "errors.md"
 _HEAD = """\
 # Errors
 
-Made by `make docs` from [`kvraft/reasons.py`](../kvraft/reasons.py).
+Made by `make docs` from [`kvraft/api/reasons.py`](../kvraft/api/reasons.py).
 
 An error of a node carries `google.rpc.ErrorInfo` of domain `kvraft`. Its `reason` is the first column; its
 metadata say in `applied` whether the call changed anything:

@@ -18,7 +18,7 @@ from types import CodeType
 from typing import Any
 
 import kvraft.client
-from kvraft.config import load_config
+from kvraft.config.settings import load_config
 from kvraft.testing import LocalCluster
 from tests.docs.blocks import Block
 

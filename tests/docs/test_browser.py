@@ -17,7 +17,7 @@ import jwt
 import pytest
 
 from bench.processes import running
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from tests.cluster.harness import PATIENCE_S, Cluster, restore, run, tls_flags
 from tests.docs.blocks import ROOT
 

@@ -17,7 +17,7 @@ PAGE = ROOT / "docs" / "development.md"
 PATIENCE_S = 300.0
 PLACES = {"protos", "kvraft/machine", "kvraft/client"}
 COVERING = (
-    "tests/unit/test_operations.py",
+    "tests/unit/api/test_operations.py",
     "tests/unit/machine/users/test_commands.py",
     "tests/unit/rpc/test_door.py",
     "tests/unit/client/wire/test_method.py",

@@ -57,7 +57,7 @@ NOT_RUN = {
     "rest.md: tests/cluster/test_gateway_cache.py does",
     "rest.md: tests/cluster/test_gateway_reload.py starts a gateway with these flags",
     "rest.md: tests/clients/test_connect.py does nearly the same",
-    "rest.md: tests/unit/gateway/test_policy.py reads it",
+    "rest.md: tests/unit/proxy/test_policy.py reads it",
     "security.md: tests/cluster/test_auth.py does",
     "transactions.md: needs grpcurl",
 }

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 import grpc.aio
 
-from kvraft.addresses import MemberAddresses
-from kvraft.child_nodes import loopback_members
-from kvraft.members import AddressBook
+from kvraft.api.addresses import MemberAddresses
+from kvraft.local.child_nodes import loopback_members
+from kvraft.node.initial_members import AddressBook
 from kvraft.raft.configuration import Configuration
 from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster_service import ClusterServicer

@@ -17,7 +17,7 @@ from google.protobuf import any_pb2, duration_pb2
 from google.rpc import error_details_pb2, status_pb2
 from grpc_status import rpc_status
 
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
 from kvraft.v1 import (
     client_pb2,
     client_pb2_grpc,

@@ -9,7 +9,7 @@ from types import MappingProxyType
 
 import grpc.aio
 
-from kvraft.addresses import MemberAddresses
+from kvraft.api.addresses import MemberAddresses
 from kvraft.internal.v1 import command_pb2
 from tests.fakes.client_port import client_port
 from tests.fakes.fronted import node_address, reached_at

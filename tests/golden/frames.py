@@ -8,6 +8,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2
 from kvraft.node.divergence import DigestAnswer, DigestQuestion, DivergenceFound
 from kvraft.node.forwarding import (
@@ -31,7 +32,6 @@ from kvraft.raft.messages import (
     TimeoutNow,
 )
 from kvraft.raft.types import Entry, EntryKind, Fullness, Index, NodeId, Standing, Term
-from kvraft.reasons import Reason
 from kvraft.v1 import cluster_pb2
 
 _SENDER, _TARGET = NodeId(1), NodeId(2)

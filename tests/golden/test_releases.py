@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from kvraft import exit_codes
 from kvraft.client import Client
+from kvraft.process import exit_codes
 from tests.cluster.changed_layout import LAYOUTS
 from tests.cluster.harness import Cluster, eventually
 from tests.golden import record

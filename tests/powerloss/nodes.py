@@ -15,8 +15,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import TracebackType
 
-from kvraft.addresses import MemberAddresses
-from kvraft.child_nodes import loopback_members, serve_command
+from kvraft.api.addresses import MemberAddresses
+from kvraft.local.child_nodes import loopback_members, serve_command
 from kvraft.machine.records import KvRecord
 from tests.cluster.unary import UnaryClient
 from tests.powerloss import strace

@@ -1,4 +1,4 @@
-"""What a node makes of a disk: the parts are opened as `kvraft.server` opens them, and a real `Replica`
+"""What a node makes of a disk: the parts are opened as `kvraft.server.main` opens them, and a real `Replica`
 starts on them and applies its log."""
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvraft.digest import MASK, row_hash
+from kvraft.api.digest import MASK, row_hash
 from kvraft.machine import keys, kv
 from kvraft.machine.records import KvRecord
 from kvraft.node.divergence import DigestMessage

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-from kvraft.addresses import MemberAddresses
+from kvraft.api.addresses import MemberAddresses
 from kvraft.client import OutcomeUnknown
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.interfaces import Identity

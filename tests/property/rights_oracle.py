@@ -17,12 +17,12 @@ from typing import Any, NamedTuple
 import structlog
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.keys import KV, prefix_end
 from kvraft.machine.machine import BATCH_VERSION, Machine
-from kvraft.operations import operations
-from kvraft.reasons import Reason
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL, Call, Calls
 from kvraft.rpc.rights import Rights

@@ -11,7 +11,7 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.machine import kv
 from kvraft.machine.records import KvRecord
 from kvraft.machine.results import Answer, Failed, RegisterClientResult, TxnResult

@@ -12,20 +12,20 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
-from kvraft import levels
-from kvraft.errors import RequestError
-from kvraft.levels import FeatureLevelError
+from kvraft.api.errors import RequestError
+from kvraft.node import levels
 from kvraft.node.divergence import DigestAnswer, DigestMessage, DigestQuestion, DivergenceFound
 from kvraft.node.forwarding import ForwardAnswer, ForwardedGroup, ForwardedRead, ForwardRequest
+from kvraft.node.levels import FeatureLevelError
 from kvraft.node.replica import Replica
 from kvraft.node.settings import NodeSettings
-from kvraft.peers import forwarded_commands
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import Unreachable
 from kvraft.raft.messages import Message
 from kvraft.raft.ready import RoleChange, SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId, Term
+from kvraft.rpc import forwarded_commands
 from kvraft.storage.interfaces import (
     Cleaned,
     Identity,

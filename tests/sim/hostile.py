@@ -9,10 +9,10 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer, Failed
-from kvraft.reasons import Reason
 from tests.sim.checkers.ledger import NO_OPERATION, mark
 from tests.sim.history import Violation
 from tests.sim.timeline import MS_US

@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.node.succession import LABEL
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import AddLearner, Describe, MembershipChange, Promote, Remove

@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keyed_answers, kv, machine, txn
 from kvraft.machine.answers import encode_answer
@@ -33,7 +33,6 @@ from kvraft.node.applying import Applying
 from kvraft.node.growth import Growth
 from kvraft.node.leader_clock import LeaderClock
 from kvraft.node.watches.watching import WatchHub, WatchStream, _Place
-from kvraft.peers import forwarded_commands
 from kvraft.raft import claims, following, reading, replication, snapshotting
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.log import RaftLog
@@ -49,6 +48,7 @@ from kvraft.raft.ready import ConfirmedRead, Ready, SendSnapshot
 from kvraft.raft.roles import Leader, PendingRound
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, HardState, Index, NodeId, SnapshotMetadata, Term
+from kvraft.rpc import forwarded_commands
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Applied, LogWrite, StateStore
 from kvraft.storage.state import tables

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer
 from tests.sim.checkers.ledger import NO_OPERATION, mark

@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 import pytest
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer, Failed, PutResult, RenewLeasesResult
 from kvraft.raft.types import Entry, EntryKind, Index, Term
-from kvraft.reasons import Reason
 from tests.sim.checkers.ledger import mark
 from tests.sim.history import Outcome, Violation
 from tests.sim.leases import commands

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from kvraft.limits import NUMBER_MAX
+from kvraft.api.limits import NUMBER_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine import new_beginning
 from kvraft.machine.users import sequences
-from kvraft.reasons import Reason
 from kvraft.rescue import numbering
 from kvraft.v1 import admin_pb2
 from tests.sim.history import Violation

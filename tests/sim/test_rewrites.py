@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.storage.state import rewrite
 from tests.sim.simulation import DURATION_S, Simulation
 from tests.sim.timeline import MS_US

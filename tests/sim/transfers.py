@@ -9,9 +9,9 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from kvraft import levels
-from kvraft.digest import MASK, row_hash
-from kvraft.levels import FeatureLevelError
+from kvraft.api.digest import MASK, row_hash
+from kvraft.node import levels
+from kvraft.node.levels import FeatureLevelError
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.ready import SendSnapshot
 from kvraft.storage.interfaces import StateView

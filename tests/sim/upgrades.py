@@ -11,9 +11,9 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from kvraft import levels
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
+from kvraft.node import levels
 from kvraft.raft.configuration import Build, Configuration
 from kvraft.raft.types import EntryKind, NodeId
 from kvraft.v1 import cluster_pb2

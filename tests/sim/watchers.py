@@ -12,6 +12,7 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from kvraft.api.reasons import Reason
 from kvraft.machine import keys
 from kvraft.machine.records import KvRecord
 from kvraft.node.watches.watching import (
@@ -23,7 +24,6 @@ from kvraft.node.watches.watching import (
     WatchOrder,
     WatchStream,
 )
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import Change as RowChange
 from tests.sim.clients import KEYS
 from tests.sim.history import Change, Violation, Watched, WatchStory

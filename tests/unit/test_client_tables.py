@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.api.reasons import Reason
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.status import error_of_batch
-from kvraft.reasons import Reason
 from kvraft.v1 import pipeline_pb2
 from kvraft.wire.status import code_number
 from tests.docs import client_tables

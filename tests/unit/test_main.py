@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft import exit_codes
-from kvraft.commands import main
-from kvraft.config import flag
-from kvraft.config_values import KEYS
-from kvraft.ports import free_ports
+from kvraft.commands.main import main
+from kvraft.config.settings import flag
+from kvraft.config.values import KEYS
+from kvraft.local.ports import free_ports
+from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.interfaces import Identity
 from kvraft.storage.log import SegmentedLog
@@ -34,7 +34,7 @@ def test_a_node_does_not_wait_for_rich() -> None:
         "from kvraft.__main__ import main\n"
         "try: main()\n"
         "except SystemExit: pass\n"
-        "import kvraft.server\n"
+        "import kvraft.server.main\n"
         "assert 'rich' not in sys.modules\n"
         "import rich"
     )

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from kvraft.config import load_config
-from kvraft.config_values import ConfigError
+from kvraft.config.settings import load_config
+from kvraft.config.values import ConfigError
 
 FLAGS = {
     "node_id": "1",

@@ -22,7 +22,7 @@ from kvctl.measuring import Run, call_all, load_options, measure
 from kvctl.parameters import BYTES
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.signals import run as run_async
-from kvraft.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import Client, Event

@@ -12,7 +12,7 @@ from kvctl.connection import connect_async
 from kvctl.measuring import Run, call_all, load_options, measure
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.signals import run as run_async
-from kvraft.limits import PAYLOAD_BYTES_MAX
+from kvraft.api.limits import PAYLOAD_BYTES_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import Client

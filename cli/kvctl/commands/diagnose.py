@@ -21,7 +21,7 @@ from kvctl.output import print_note, show
 from kvctl.parameters import FILE
 from kvctl.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
-from kvraft.addresses import parse_address
+from kvraft.api.addresses import parse_address
 from kvraft.version import __version__
 
 OPS_PATHS = ("readyz", "metrics", "debug/stacks", "debug/tasks", "debug/profile?seconds=3", "debug/logs")

@@ -14,7 +14,7 @@ from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each
 from kvctl.parameters import operations_option
 from kvctl.settings import Command, Settings, pass_settings
-from kvraft import text_files
+from kvraft.api import text_files
 
 if TYPE_CHECKING:
     from kvraft.client import Issuer, SyncClient

@@ -12,7 +12,7 @@ from kvctl.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.output import Table, print_note, show, warn
 from kvctl.settings import Command, Settings, pass_settings
-from kvraft import text_files
+from kvraft.api import text_files
 
 
 @click.command(cls=Command)

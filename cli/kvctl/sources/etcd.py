@@ -23,7 +23,7 @@ from google.protobuf import json_format
 from kvctl.key_lines import Record
 from kvctl.output import warn
 from kvctl.sources.source import PAGE_KEYS, TIMEOUT_S, Options, Source, parsing_address
-from kvraft import text_files
+from kvraft.api import text_files
 from kvraft.client import KeyRange
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.tls.files import TlsFiles

@@ -23,7 +23,7 @@ from kvctl.json_lines import BadLineError
 from kvctl.key_lines import Record
 from kvctl.output import warn
 from kvctl.sources.source import PAGE_KEYS, TIMEOUT_S, Item, Options, Source, parsing_address
-from kvraft import text_files
+from kvraft.api import text_files
 from kvraft.tls.files import TlsFiles
 
 _SLOTS = 16_384

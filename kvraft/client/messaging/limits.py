@@ -1,7 +1,7 @@
 """Limits that are kept at the call: what breaks them would be said later, in a stream that others share, and
 answered there, when its caller is gone.
 
-The numbers are those of `kvraft.limits`. Each check raises ValueError, with the limit.
+The numbers are those of `kvraft.api.limits`. Each check raises ValueError, with the limit.
 """
 
 from __future__ import annotations

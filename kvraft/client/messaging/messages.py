@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
 
+from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.errors import (
@@ -46,7 +47,6 @@ from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.client.wire.status import error_of_batch, in_doubt
-from kvraft.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.v1 import common_pb2, message_pb2, pipeline_pb2
 
 _SERVICE = "/kvraft.v1.MessageService/"

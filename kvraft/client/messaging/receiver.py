@@ -11,6 +11,14 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator
 
+from kvraft.api.limits import (
+    DEVICE_ID_BYTES_MAX,
+    NACK_DELAY_S_MAX,
+    NACK_REASON_BYTES_MAX,
+    USER_ID_BYTES_MAX,
+    WINDOW_BYTES_MAX,
+    WINDOW_MESSAGES_MAX,
+)
 from kvraft.client.arguments import checked
 from kvraft.client.errors import InternalError, KvraftError, OutcomeUnknown, RefusedError, Unavailable
 from kvraft.client.messaging.device_sessions import DeviceSession
@@ -22,14 +30,6 @@ from kvraft.client.messaging.limits import (
 from kvraft.client.messaging.message import Delivery, Message
 from kvraft.client.messaging.receive_stream import DETACH_S, ReceiveStream
 from kvraft.client.releases import Releases
-from kvraft.limits import (
-    DEVICE_ID_BYTES_MAX,
-    NACK_DELAY_S_MAX,
-    NACK_REASON_BYTES_MAX,
-    USER_ID_BYTES_MAX,
-    WINDOW_BYTES_MAX,
-    WINDOW_MESSAGES_MAX,
-)
 from kvraft.v1 import message_pb2
 
 WINDOW_MESSAGES = 100

@@ -14,12 +14,12 @@ from typing import Protocol
 import grpc
 from google.protobuf.message import Message
 
+from kvraft.api.reasons import Reason
 from kvraft.client.errors import DeadlineExceeded, KvraftError, OutcomeUnknown, Unavailable
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.method import Method, ResponseT
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.status import error_of_attempt, in_doubt
-from kvraft.reasons import Reason
 
 _RETRIED = (Unavailable, DeadlineExceeded, OutcomeUnknown)
 

@@ -12,7 +12,7 @@ from typing import TypeVar
 import grpc
 from google.protobuf.message import Message
 
-from kvraft import text_files
+from kvraft.api import text_files
 from kvraft.client.wire import tracing
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method, ResponseT, serialize

@@ -10,8 +10,8 @@ from pathlib import Path
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.addresses import is_loopback
-from kvraft.authorization import ANONYMOUS
+from kvraft.api.addresses import is_loopback
+from kvraft.api.authorization import ANONYMOUS
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint, is_local, parse_endpoints
 from kvraft.client.wire.links import Links

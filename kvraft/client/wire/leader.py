@@ -11,7 +11,7 @@ import asyncio
 import grpc.aio
 from google.protobuf.message import Message
 
-from kvraft.authorization import FIND_LEADER_HEADER
+from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.client.errors import (
     KvraftError,
     PermissionDenied,

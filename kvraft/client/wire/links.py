@@ -9,9 +9,9 @@ from pathlib import Path
 import grpc
 import grpc.aio
 
+from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.wire.binding import PROCESS, Binding
 from kvraft.client.wire.token import Headers, ShownToken
-from kvraft.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.tls.files import TlsError, TlsFiles
 

@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from kvraft.operations import of_rpc
+from kvraft.api.operations import of_rpc
 
 ResponseT = TypeVar("ResponseT", bound=Message)
 

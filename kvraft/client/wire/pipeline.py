@@ -16,13 +16,13 @@ from __future__ import annotations
 
 from copy import copy
 
+from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.client.errors import ResourceExhausted
 from kvraft.client.results import Header
 from kvraft.client.wire.batch_stream import BatchStream
 from kvraft.client.wire.batches import ReadCall, WriteCall
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import Leader
-from kvraft.limits import REQUEST_BYTES_MAX
 from kvraft.v1 import common_pb2, pipeline_pb2
 
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 import grpc
 from google.protobuf.message import DecodeError
 
+from kvraft.api.reasons import DOMAIN, UNREAD, Applied, Reason
 from kvraft.client.errors import (
     Aborted,
     AlreadyExists,
@@ -36,7 +37,6 @@ from kvraft.client.errors import (
     Unavailable,
 )
 from kvraft.client.wire.method import Method, ResponseT
-from kvraft.reasons import DOMAIN, UNREAD, Applied, Reason
 from kvraft.v1 import pipeline_pb2
 
 UNIMPLEMENTED = Reason.UNIMPLEMENTED.name

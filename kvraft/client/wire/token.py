@@ -6,8 +6,8 @@ import contextlib
 import time
 from pathlib import Path
 
-from kvraft import text_files
-from kvraft.authorization import header_of
+from kvraft.api import text_files
+from kvraft.api.authorization import header_of
 
 Headers = tuple[tuple[str, str], ...]
 

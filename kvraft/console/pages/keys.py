@@ -8,13 +8,13 @@ from itertools import pairwise
 
 from starlette.exceptions import HTTPException
 
+from kvraft.api.limits import VALUE_BYTES_MAX
 from kvraft.client import Access, Client, Compare, DeleteRange, Grant, KeyRange, KeyValue
 from kvraft.console.asked import Asked, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 from kvraft.console.values import FORMS, difference, shown, shown_as
-from kvraft.gateway.parsing import off_loop
-from kvraft.limits import VALUE_BYTES_MAX
+from kvraft.proxy.parsing import off_loop
 
 ROWS = 50
 DELETED_AT_ONCE = 500

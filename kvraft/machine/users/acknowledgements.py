@@ -7,6 +7,7 @@ to the very queue that was acknowledged.
 
 from __future__ import annotations
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users import dead_letters, keys, queues, receipts
 from kvraft.machine.users.functions import does
@@ -14,7 +15,6 @@ from kvraft.machine.users.open_queue import OpenQueue
 from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.rows import has_device
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2, session_pb2
 
 

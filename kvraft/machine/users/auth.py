@@ -16,15 +16,15 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
+from kvraft.api.limits import DAY_MS, ISSUERS_MAX, PRINCIPALS_MAX, ROLES_MAX, TOKEN_DAYS_MAX, TOKENS_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.limits import DAY_MS, ISSUERS_MAX, PRINCIPALS_MAX, ROLES_MAX, TOKEN_DAYS_MAX, TOKENS_MAX
 from kvraft.machine import features
 from kvraft.machine.caller import END_USER, NOBODY, Caller
 from kvraft.machine.results import Failed
 from kvraft.machine.users import audit, keys, revocations
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.space import ROW_WORK, UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, auth_pb2, kv_pb2, operation_pb2
 

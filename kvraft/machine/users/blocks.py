@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kvraft.limits import BLOCKED_MAX
+from kvraft.api.limits import BLOCKED_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2
 

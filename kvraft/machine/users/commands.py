@@ -7,6 +7,7 @@ from collections.abc import Generator
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
@@ -27,7 +28,6 @@ from kvraft.machine.users import (  # noqa: F401 - the functions in them say wha
 )
 from kvraft.machine.users.functions import FUNCTIONS, PLAIN_WORK, WORK, Steps
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.v1 import user_data_pb2
 
 

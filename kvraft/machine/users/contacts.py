@@ -12,14 +12,14 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from kvraft.api.limits import CONTACTS_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.limits import CONTACTS_MAX
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2
 

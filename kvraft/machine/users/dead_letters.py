@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import islice
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys
 from kvraft.machine.users.functions import does
@@ -16,7 +17,6 @@ from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.rows import has_device
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2, user_data_pb2
 
 ATTEMPTS_MAX = 20

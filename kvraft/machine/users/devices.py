@@ -3,14 +3,14 @@ erased."""
 
 from __future__ import annotations
 
+from kvraft.api.limits import DEVICES_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.limits import DEVICES_MAX
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys, prekeys, queues, revocations, sessions
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, UserSpace
-from kvraft.reasons import Reason
 from kvraft.v1 import session_pb2
 
 

@@ -10,14 +10,14 @@ the user.
 
 from __future__ import annotations
 
+from kvraft.api.limits import MEMBERS_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.limits import MEMBERS_MAX
 from kvraft.machine.results import Failed
 from kvraft.machine.users import audit, groups, keys, letters, queues, revocations, sessions
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import ROW_WORK, SessionEnd, UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, user_data_pb2
 

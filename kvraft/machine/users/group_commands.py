@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kvraft.limits import MEMBERS_MAX
+from kvraft.api.limits import MEMBERS_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users import groups, letters
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.groups import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.v1 import group_pb2
 
 # --- groups ---------------------------------------------------------------------------------------

@@ -1,8 +1,8 @@
 """Letters: what a command does to others than the user or group that it belongs to.
 
-By itself a command touches only the rows of its owner, whom its request names (`kvraft.operations`). What it
-has for others goes through here: messages to the members of a group, receipts to senders, word to users that
-they are in a group or no longer, and word to the groups of a user who is erased.
+By itself a command touches only the rows of its owner, whom its request names (`kvraft.api.operations`). What
+it has for others goes through here: messages to the members of a group, receipts to senders, word to users
+that they are in a group or no longer, and word to the groups of a user who is erased.
 
 All of them lie in the same state, so a letter is delivered at once, as a part of the command, whose answer
 can tell what became of it. If an owner lay in another Raft group, this is where a letter to it would leave.
@@ -14,7 +14,8 @@ from __future__ import annotations
 import struct
 from collections.abc import Generator, Iterable, Sequence
 
-from kvraft.limits import GROUPS_MAX
+from kvraft.api.limits import GROUPS_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users import blocks, bodies, groups, keys
@@ -23,7 +24,6 @@ from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.recipients import Recipient, recipients
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.v1 import group_pb2, message_pb2
 
 BATCH_SIZE = 32

@@ -11,15 +11,15 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
+from kvraft.api.limits import PREKEY_ALGORITHMS_MAX, PREKEYS_MAX, PREKEYS_TAKEN_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.limits import PREKEY_ALGORITHMS_MAX, PREKEYS_MAX, PREKEYS_TAKEN_MAX
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_user, has_device
 from kvraft.machine.users.space import ROW_WORK, UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import prekey_pb2
 

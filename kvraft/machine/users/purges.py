@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys, queues
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.open_queue import OpenQueue
 from kvraft.machine.users.rows import has_device
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2
 
 

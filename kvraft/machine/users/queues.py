@@ -14,7 +14,7 @@ from collections.abc import Generator, Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from kvraft.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
+from kvraft.api.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users import bodies, due_index, keys, sequences
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow

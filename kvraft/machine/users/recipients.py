@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
 from kvraft.machine.users import blocks, groups, keys
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 

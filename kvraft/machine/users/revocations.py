@@ -12,8 +12,8 @@ from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from itertools import islice
 
+from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1 import row_pb2
-from kvraft.limits import DAY_MS
 from kvraft.machine import features
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users import keys

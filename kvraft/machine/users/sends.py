@@ -8,7 +8,8 @@ an answer that looks the same and has a revision of its own.
 
 from __future__ import annotations
 
-from kvraft.limits import AHEAD_MS_MAX
+from kvraft.api.limits import AHEAD_MS_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import collapse_keys, letters, queues
@@ -17,7 +18,6 @@ from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.sent import Memory
 from kvraft.machine.users.space import UserSpace
 from kvraft.machine.work import QUEUE_WORK
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2
 
 FULL_RESULTS_MAX = 100

@@ -15,14 +15,14 @@ from itertools import islice
 
 import xxhash
 
-from kvraft.limits import REMEMBERED_MS
+from kvraft.api.limits import REMEMBERED_MS
+from kvraft.api.reasons import Reason
 from kvraft.machine import sweeps
 from kvraft.machine.keys import MIGRATED
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import keys
 from kvraft.machine.users.space import UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 

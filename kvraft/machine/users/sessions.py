@@ -13,14 +13,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kvraft.limits import DAY_MS
+from kvraft.api.limits import DAY_MS
+from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys, revocations
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, UserSpace
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2
 

@@ -9,7 +9,7 @@ from functools import partial
 from itertools import chain
 from pathlib import Path
 
-from kvraft.digest import MASK, row_hash
+from kvraft.api.digest import MASK, row_hash
 from kvraft.migrations.format2.files import LOG_DECODERS, StateFiles
 from kvraft.migrations.format2.machine.machine import Machine
 from kvraft.migrations.format2.overlay import Overlay

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from kvraft.limits import QUEUE_MESSAGES_MAX
+from kvraft.api.limits import QUEUE_MESSAGES_MAX
 from kvraft.machine.users import keys, queues
 from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.node.core import Proposer

@@ -27,7 +27,8 @@ from heapq import heapify, heappop, heappush
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.users import queues, sessions
 from kvraft.machine.users.rows import find_device, find_user
@@ -53,7 +54,6 @@ from kvraft.node.deliveries.events import (
 )
 from kvraft.node.refusals import request_error
 from kvraft.node.sharing import Share
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2
 
 NODE_ATTACHMENTS_MAX = 100_000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft.errors import RequestError
-from kvraft.reasons import Reason
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.v1 import message_pb2
 
 

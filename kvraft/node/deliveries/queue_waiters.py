@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.node.sharing import CONNECTION, Share
 
 WAITERS_MAX = 30_000

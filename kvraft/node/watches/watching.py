@@ -21,11 +21,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from kvraft.errors import RequestError
-from kvraft.limits import NODE_WATCHES_MAX, STREAM_WATCHES_MAX
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import NODE_WATCHES_MAX, STREAM_WATCHES_MAX
+from kvraft.api.reasons import Reason
 from kvraft.node.sharing import CONNECTION, Share
 from kvraft.node.watches.watched_keys import RowRange, WatchedKeys
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import Change, HistoryCompactedError, StateStore
 
 STREAM_BYTES_MAX = 1 << 20

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kvraft import levels
-from kvraft.errors import RequestError
-from kvraft.limits import GRANTS_MAX, NAME_BYTES_MAX, PRINCIPAL_ROLES_MAX, USER_ID_BYTES_MAX
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import GRANTS_MAX, NAME_BYTES_MAX, PRINCIPAL_ROLES_MAX, USER_ID_BYTES_MAX
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth import BUILT_IN
+from kvraft.node import levels
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.kv_requests import check_range
 from kvraft.rpc.rules import check_count, invalid, within

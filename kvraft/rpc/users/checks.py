@@ -6,7 +6,7 @@ import unicodedata
 from collections.abc import Callable
 from contextvars import ContextVar
 
-from kvraft.limits import DEVICE_ID_BYTES_MAX, GROUP_ID_BYTES_MAX, USER_ID_BYTES_MAX
+from kvraft.api.limits import DEVICE_ID_BYTES_MAX, GROUP_ID_BYTES_MAX, USER_ID_BYTES_MAX
 from kvraft.rpc.rules import invalid
 
 IS_STORED = ContextVar[Callable[[str, str], bool]]("is_stored", default=lambda _field, _value: False)

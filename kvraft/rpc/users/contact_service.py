@@ -16,10 +16,10 @@ from typing import NamedTuple
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import blocks, contacts
 from kvraft.machine.users.contacts import ContactChange
-from kvraft.reasons import Reason
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
 from kvraft.rpc.users.checks import check_user_id

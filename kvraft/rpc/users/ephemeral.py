@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users.recipients import recipients
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.v1 import message_pb2
 

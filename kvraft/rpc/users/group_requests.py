@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvraft.limits import MEMBERS_MAX
+from kvraft.api.limits import MEMBERS_MAX
 from kvraft.machine.users import groups
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users.checks import check_bytes, check_group_id, check_new_id, check_user_id

@@ -7,9 +7,9 @@ from __future__ import annotations
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import groups
-from kvraft.reasons import Reason
 from kvraft.rpc.pages import Page
 from kvraft.rpc.users.checks import check_group_id, check_user_id
 from kvraft.rpc.users.user_service import UserService, user_of

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from kvraft.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
+from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
 from kvraft.rpc.rules import check_count, check_request_size, invalid
 from kvraft.rpc.users.checks import (
     check_bytes,

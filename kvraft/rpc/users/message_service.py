@@ -10,7 +10,8 @@ from typing import Any
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.send_result import SendResult
@@ -18,7 +19,6 @@ from kvraft.machine.users import queues
 from kvraft.machine.users.rows import has_device
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc import rules
 from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.header import ResponseHeaders

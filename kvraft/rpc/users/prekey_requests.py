@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.limits import DEVICES_MAX, PREKEY_ALGORITHMS_MAX, PREKEYS_MAX
+from kvraft.api.limits import DEVICES_MAX, PREKEY_ALGORITHMS_MAX, PREKEYS_MAX
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users.checks import check_bytes, check_device_id, check_id, check_new_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_different

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import queues
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.receive_requests import PULL_WAIT_S_MAX, pull_size, seconds
 from kvraft.v1 import message_pb2

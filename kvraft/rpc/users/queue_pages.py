@@ -6,11 +6,11 @@ import struct
 from collections.abc import Iterator
 from itertools import chain
 
-from kvraft.errors import RequestError
-from kvraft.limits import DEVICE_ID_BYTES_MAX
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import DEVICE_ID_BYTES_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import queues
 from kvraft.machine.users.rows import find_user, has_device, users_after
-from kvraft.reasons import Reason
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
 from kvraft.rpc.rules import PAGE_SIZE_MAX

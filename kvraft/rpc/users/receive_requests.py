@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.duration_pb2 import Duration
 
-from kvraft.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX
+from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.rpc.rules import check_count, check_most, invalid
 from kvraft.rpc.users.checks import check_bytes, check_device_id, check_user_id

@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.node.deliveries.delivery_stream import READER_TIMEOUT_MS, DeliveryStream
 from kvraft.node.deliveries.events import (
     AckConfirmed,
@@ -24,7 +25,6 @@ from kvraft.node.deliveries.events import (
     StreamEvent,
 )
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc import gate
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.rules import invalid

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from kvraft.limits import DEVICE_ID_BYTES_MAX
+from kvraft.api.limits import DEVICE_ID_BYTES_MAX
 from kvraft.machine.users import keys
 from kvraft.node.watches.watched_keys import RowRange
 from kvraft.rpc.lease_requests import check_lease_id

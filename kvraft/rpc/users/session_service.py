@@ -9,11 +9,11 @@ from collections.abc import Iterator
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import sessions
 from kvraft.machine.users.presence import presence
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.session_requests import SessionPage, check_device, check_presence

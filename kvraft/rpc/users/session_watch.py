@@ -13,13 +13,13 @@ from contextlib import aclosing
 import grpc
 from google.protobuf.message import Message
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import sessions
 from kvraft.machine.users.space import SessionEnd
 from kvraft.node.serving import Serving
 from kvraft.node.watches.watching import Canceled, Created, Delivery, Events, Progress, WatchOrder
-from kvraft.reasons import Reason
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.sending import send
 from kvraft.rpc.users.session_requests import watched_rows

@@ -12,11 +12,11 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import carried, operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.operations import carried, operations
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, invalid, number, within

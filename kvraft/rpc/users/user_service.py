@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.rows import find_user
 from kvraft.node.serving import Serving
-from kvraft.reasons import Reason
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.storage.interfaces import StateReader

@@ -17,7 +17,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from kvraft.digest import MASK, row_hash
+from kvraft.api.digest import MASK, row_hash
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.types import Index, SnapshotMetadata, Term
 from kvraft.storage.data_directory import create_directory, fsync_directory

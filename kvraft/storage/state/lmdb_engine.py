@@ -46,7 +46,7 @@ from typing import Any, cast
 
 import lmdb
 
-from kvraft.digest import CHECKSUM_BYTES, row_checksum
+from kvraft.api.digest import CHECKSUM_BYTES, row_checksum
 from kvraft.storage.direct_file import reserve
 from kvraft.storage.errors import (
     RESEED,

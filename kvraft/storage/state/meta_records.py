@@ -9,7 +9,7 @@ from typing import Any
 
 from xxhash import xxh3_64_digest
 
-from kvraft.digest import CHECKSUM_BYTES
+from kvraft.api.digest import CHECKSUM_BYTES
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import RESEED, CorruptionError, DataDirectoryError

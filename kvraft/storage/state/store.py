@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from kvraft.digest import MASK, row_change, row_hash
+from kvraft.api.digest import MASK, row_change, row_hash
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import CorruptionError, ExhaustedError, StorageError

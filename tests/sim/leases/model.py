@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import kv
 from kvraft.machine.machine import Machine
@@ -31,7 +32,6 @@ from kvraft.machine.results import (
     TxnResult,
 )
 from kvraft.raft.types import Entry, EntryKind, Index
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import StateReader
 from tests.sim.checkers.ledger import operation_number
 from tests.sim.history import Change, Outcome, Violation

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import (
     CompareAndSetResult,
@@ -16,7 +17,6 @@ from kvraft.machine.results import (
     RenewLeasesResult,
     RevokeLeaseResult,
 )
-from kvraft.reasons import Reason
 from tests.sim.clients import KEYS
 from tests.sim.leases import commands
 from tests.sim.leases.asks import Desk

@@ -6,7 +6,7 @@ import json
 import random
 from typing import Any
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Answer, Failed

@@ -10,11 +10,11 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2, row_pb2
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users import keys
-from kvraft.reasons import Reason
 from kvraft.v1 import auth_pb2
 from tests.sim.history import Violation
 from tests.sim.hostile import submit

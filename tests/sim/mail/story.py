@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from kvraft.reasons import Reason
+from kvraft.api.reasons import Reason
 from kvraft.v1 import contact_pb2, message_pb2
 
 FOREVER = 1 << 62

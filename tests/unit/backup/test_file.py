@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from kvraft.api.digest import MASK, row_hash
 from kvraft.backup.errors import BackupError
 from kvraft.backup.frames import FrameWriter
 from kvraft.backup.parts import describe, read_parts, verify
-from kvraft.digest import MASK, row_hash
 from kvraft.v1 import backup_pb2
 
 KEY = bytes(range(32))

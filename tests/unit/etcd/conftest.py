@@ -12,8 +12,8 @@ import pytest
 
 from kvraft.etcd.server import EtcdServer
 from kvraft.etcd.v3 import election_pb2_grpc, lock_pb2_grpc, rpc_pb2_grpc
-from kvraft.gateway.backend import Backend
-from kvraft.ports import free_ports
+from kvraft.local.ports import free_ports
+from kvraft.proxy.backend import Backend
 from tests.fakes.client_port import MEMBERS
 from tests.fakes.one_node import OneNode, one_node
 

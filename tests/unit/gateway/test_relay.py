@@ -14,11 +14,11 @@ from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2
 
 from kvraft.gateway import pipeline_policy, relay
-from kvraft.gateway.backend import Backend
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.grpc_frames import PREFIX_BYTES, framed
 from kvraft.gateway.metrics import METHOD
-from kvraft.gateway.policy import Policy
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.policy import Policy
 from kvraft.v1.kv_pb2 import PutRequest
 from kvraft.v1.pipeline_pb2 import BatchCallRequest, PipelineRequest, PipelineResponse
 from tests.fakes.client_port import client_port

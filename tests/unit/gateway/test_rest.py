@@ -8,10 +8,10 @@ from typing import Any, cast
 
 from structlog.testing import capture_logs
 
-from kvraft.gateway.backend import Backend
 from kvraft.gateway.calls import Shared
-from kvraft.gateway.policy import Policy
 from kvraft.gateway.rest import Rest
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.policy import Policy
 
 SECRET = "what-a-client-stored"
 

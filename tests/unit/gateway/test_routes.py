@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from kvraft.api.operations import contract
 from kvraft.client.errors import InvalidArgument
 from kvraft.gateway.openapi import DOCUMENT
 from kvraft.gateway.routes import Router, routes
 from kvraft.gateway.transcoding import request_of
-from kvraft.operations import contract
 from kvraft.v1 import common_pb2, kv_pb2, message_pb2
 from tests.docs.openapi_document import Document
 

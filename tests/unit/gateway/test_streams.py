@@ -12,9 +12,9 @@ import pytest
 
 from kvraft.client import InvalidArgument
 from kvraft.gateway import open_streams
-from kvraft.gateway.backend import Backend, Caller
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.streams import Events, changes
+from kvraft.proxy.backend import Backend, Caller
 from kvraft.v1 import kv_pb2
 from tests.fakes.one_node import one_node
 

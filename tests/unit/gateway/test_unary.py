@@ -13,10 +13,10 @@ from google.rpc import error_details_pb2, status_pb2
 from structlog.testing import capture_logs
 
 from kvraft.client.errors import DeadlineExceeded, KvraftError, OutcomeUnknown, ResourceExhausted, Unavailable
-from kvraft.gateway.backend import Backend
 from kvraft.gateway.calls import Shared
-from kvraft.gateway.policy import Policy
 from kvraft.gateway.unary import serve, unary_methods
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.policy import Policy
 
 SECRET = "what-a-client-stored"
 

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import clients, kv
 from kvraft.machine.answers import decode_answer, encode_answer
@@ -23,7 +24,6 @@ from kvraft.machine.results import (
     PutResult,
     RegisterClientResult,
 )
-from kvraft.reasons import Reason
 from tests.unit.machine.plain_state import PlainState
 
 Command = command_pb2.Command

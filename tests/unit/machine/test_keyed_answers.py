@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.api.limits import REMEMBERED_MS
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import REMEMBERED_MS
 from kvraft.machine import keyed_answers, keys, kv
 from kvraft.machine.results import Failed, PutResult
-from kvraft.reasons import Reason
 from tests.unit.machine.test_clients import Store
 
 KEY = b"0123456789abcdef"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import kv
 from kvraft.machine.keys import prefix_end
@@ -18,7 +19,6 @@ from kvraft.machine.results import (
     Failed,
     PutResult,
 )
-from kvraft.reasons import Reason
 from tests.unit.machine.plain_state import PlainState
 
 Command = command_pb2.Command

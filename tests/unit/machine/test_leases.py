@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import kv, lease_commands, leases
 from kvraft.machine.machine import BATCH_VERSION, Machine
@@ -22,7 +23,6 @@ from kvraft.machine.results import (
     RenewLeasesResult,
     RevokeLeaseResult,
 )
-from kvraft.reasons import Reason
 from tests.unit.machine.plain_state import PlainState
 
 Command = command_pb2.Command

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import compares, keys, kv, txn
 from kvraft.machine.answers import decode_answer, encode_answer
@@ -26,7 +27,6 @@ from kvraft.machine.results import (
     TxnResult,
 )
 from kvraft.machine.work import COMMAND_WORK_MAX
-from kvraft.reasons import Reason
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.txn_model import Model
 

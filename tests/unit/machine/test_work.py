@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from google.protobuf.message import Message
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import machine as machines
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.results import Answer, Failed, ListResult
-from kvraft.reasons import Reason
 from kvraft.v1 import admin_pb2, message_pb2, session_pb2, user_data_pb2
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.users.message_store import MessageStore

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import operator
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import compares, txn
 from kvraft.machine.records import KvRecord
@@ -20,7 +21,6 @@ from kvraft.machine.results import (
     TxnOperationResult,
     TxnResult,
 )
-from kvraft.reasons import Reason
 
 TxnCommand = command_pb2.TxnCommand
 

@@ -20,23 +20,24 @@ from typing import Any
 
 import pytest
 
-from kvraft.addresses import MemberAddresses
+from kvraft.api.addresses import MemberAddresses
+from kvraft.api.digest import MASK, row_hash
 from kvraft.backup.errors import BackupError
 from kvraft.backup.frames import FrameWriter
-from kvraft.config import ServerConfig
-from kvraft.digest import MASK, row_hash
+from kvraft.config.settings import ServerConfig
 from kvraft.machine.users import keys
 from kvraft.migrations import startup
 from kvraft.migrations.format2 import replay, rows
 from kvraft.migrations.progress import Progress
 from kvraft.migrations.sorting import Sorter
 from kvraft.migrations.steps import STEPS
+from kvraft.process.supervisor import Supervisor
 from kvraft.rescue.restoring import rehearse
+from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import FORMAT_VERSION, MIGRATED_FORMATS, DataDirectory
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
 from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import examine_state
-from kvraft.supervisor import Supervisor
 from kvraft.v1.backup_pb2 import BackupResponse
 
 ARCHIVE = Path(__file__).parents[2] / "data/golden/clusters/0.1.0/single.tar.xz"
@@ -63,7 +64,7 @@ def migrate(path: Path, **changes: Any) -> None:
     )
     if (directory := DataDirectory.open_to_migrate(path)) is not None:
         with closing(directory):
-            asyncio.run(startup.migrate(replace(config, **changes), directory, Supervisor()))
+            asyncio.run(startup.migrate(replace(config, **changes), directory, Supervisor(), NodeTls(config)))
 
 
 def assert_migrates(path: Path) -> None:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.node.alarms import Alarms
 from kvraft.node.divergence import DigestAnswer, DigestComparison
 from kvraft.node.peer_refusals import PeerRefusals

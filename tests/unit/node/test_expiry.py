@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import clients, erased_answers, kv, lease_commands, leases
 from kvraft.machine.clients import CLIENT_IDLE_MS

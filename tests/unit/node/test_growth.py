@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer
 from kvraft.raft.types import Fullness, NodeId
-from kvraft.reasons import Reason
 from tests.unit.node.test_expiry import Cluster, Member
 
 Told = list[Answer | RequestError]

@@ -8,7 +8,8 @@ from typing import Any, cast
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.node.forwarding import Changed, ForwardedChange
 from kvraft.node.members import IDS_AHEAD, LOOK_INTERVAL_MS, STEADY_LOOKS, Members
 from kvraft.node.membership import OnChanged
@@ -28,7 +29,6 @@ from kvraft.raft.events import (
     TransferLeadership,
 )
 from kvraft.raft.ready import Refusal
-from kvraft.reasons import Reason
 from kvraft.v1 import cluster_pb2
 
 BUILD = Build("1.0", 1, 1)

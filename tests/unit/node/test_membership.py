@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.node.membership import OnChanged
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.events import AddLearner, MembershipChange, Promote, Remove
 from kvraft.raft.ready import Refusal
 from kvraft.raft.types import NodeId
-from kvraft.reasons import Reason
 from tests.unit.node.test_expiry import Cluster, Member
 
 FOUR = NodeId(4)

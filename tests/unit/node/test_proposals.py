@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Answer, DeleteResult
 from kvraft.node.proposals import LOSS_SUSPECTED_MS, Proposals, Waiter
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.types import NodeId, Term
-from kvraft.reasons import Reason
 
 SETTINGS = NodeSettings(
     admission_timeout_ms=2_000,

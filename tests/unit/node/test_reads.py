@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.errors import RequestError, shutting_down
+from kvraft.api.errors import RequestError, shutting_down
+from kvraft.api.reasons import Reason
 from kvraft.node.reads import Reader, Reads
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.types import Index
-from kvraft.reasons import Reason
 
 SETTINGS = NodeSettings(
     admission_timeout_ms=2_000, leaderless_timeout_ms=600, read_retry_ms=500, revision_timeout_ms=3_000

@@ -7,7 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION
 from kvraft.machine.users import queues
@@ -30,7 +31,6 @@ from kvraft.raft.messages import (
 from kvraft.raft.ready import Ready, SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Standing, Term
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import (
     Applied,
     Cleaned,

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvraft.limits import NUMBER_MAX
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.node.settings import NodeSettings
 from kvraft.node.status import status_of
 from kvraft.raft.configuration import Configuration

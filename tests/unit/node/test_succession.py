@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.node.succession import LABEL, PAUSE_MS, STEADY_MS
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Fullness

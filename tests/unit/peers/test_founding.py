@@ -11,8 +11,8 @@ import grpc
 import grpc.aio
 import pytest
 
-from kvraft.child_nodes import loopback_members
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
+from kvraft.local.child_nodes import loopback_members
 from kvraft.peers.founding import Founder
 from kvraft.peers.port import PeerPort
 from kvraft.storage.errors import DataDirectoryError

@@ -9,9 +9,9 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from kvraft.addresses import MemberAddresses
-from kvraft.members import AddressBook
+from kvraft.api.addresses import MemberAddresses
 from kvraft.node.divergence import DigestQuestion
+from kvraft.node.initial_members import AddressBook
 from kvraft.node.settings import NodeSettings
 from kvraft.peers import network as peer_network
 from kvraft.peers.network import PeerNetwork

@@ -12,11 +12,11 @@ import grpc
 import grpc.aio
 import pytest
 
-from kvraft import levels
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
 from kvraft.machine.snapshot_check import SnapshotCheck
-from kvraft.members import AddressBook
+from kvraft.node import levels
 from kvraft.node.forwarding import ForwardRequest
+from kvraft.node.initial_members import AddressBook
 from kvraft.node.settings import NodeSettings
 from kvraft.peers import convert, snapshots
 from kvraft.peers.network import PeerNetwork
@@ -25,6 +25,7 @@ from kvraft.peers.streams import ACCEPTED, OutboundStream
 from kvraft.raft.configuration import Configuration, Member
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
+from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.storage.interfaces import Identity
 from tests.unit.rpc.conftest import OPTIONS
 
@@ -217,6 +218,7 @@ class Service:
             identity=IDENTITY, address_book=AddressBook(Configuration(), {}), vote_timeout_ms=100
         )
         self.servicer = RaftServicer(
+            check_commands=check_commands,
             node=node,  # type: ignore[arg-type]
             network=network,
             new_receiver=disk.new_receiver,

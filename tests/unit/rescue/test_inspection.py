@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from kvraft import exit_codes
-from kvraft.commands import main
+from kvraft.commands.main import main
+from kvraft.process import exit_codes
 from kvraft.raft.types import Standing
 from kvraft.rescue.inspection import Found, Unreadable, inspect, survivor
 from kvraft.storage.data_directory import DataDirectory

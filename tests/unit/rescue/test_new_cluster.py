@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft import exit_codes, levels
-from kvraft.commands import main
+from kvraft.commands.main import main
+from kvraft.node import levels
+from kvraft.process import exit_codes
 from kvraft.raft.types import Standing
 from kvraft.rescue.inspection import Found, inspect
 from kvraft.rescue.terminal import WORDS

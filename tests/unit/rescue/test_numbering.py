@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.limits import NUMBER_MAX
+from kvraft.api.limits import NUMBER_MAX
 from kvraft.rescue.numbering import first_revision
 from kvraft.storage.errors import DataDirectoryError
 

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft import exit_codes, levels
-from kvraft.commands import main
+from kvraft.commands.main import main
+from kvraft.node import levels
+from kvraft.process import exit_codes
 from kvraft.storage.data_directory import FORMAT_VERSION
 from tests.unit.backup.test_file import KEY, parts, written
 from tests.unit.rescue.nodes import make_node

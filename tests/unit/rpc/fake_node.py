@@ -10,13 +10,13 @@ from typing import Any, cast
 
 from sortedcontainers import SortedDict
 
-from kvraft.digest import MASK, row_hash
-from kvraft.errors import RequestError, no_space, outcome_unknown, revision_not_reached
-from kvraft.histogram import REQUEST_SECONDS, Histogram
+from kvraft.api.digest import MASK, row_hash
+from kvraft.api.errors import RequestError, no_space, outcome_unknown, revision_not_reached
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION, AppliedGroup, Machine
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.keys import AUTH
+from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import keys
-from kvraft.operations import operations
-from kvraft.reasons import Reason
 from kvraft.rpc.authority import Authority, Refused
 from kvraft.rpc.callers import Judgement
 from kvraft.rpc.calls import Call, Calls

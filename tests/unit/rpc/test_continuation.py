@@ -8,7 +8,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.machine import machine
 from kvraft.machine.results import Answer
 from kvraft.v1 import client_pb2, client_pb2_grpc, pipeline_pb2, pipeline_pb2_grpc

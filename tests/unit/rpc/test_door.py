@@ -13,8 +13,8 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
-from kvraft import errors
-from kvraft.operations import Operation, operations
+from kvraft.api import errors
+from kvraft.api.operations import Operation, operations
 from kvraft.rpc import gate
 from kvraft.rpc.calls import Call
 from kvraft.rpc.registry import client_services

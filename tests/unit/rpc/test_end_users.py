@@ -16,12 +16,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jwt.algorithms import ECAlgorithm, OKPAlgorithm, RSAAlgorithm
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users import keys
-from kvraft.operations import operations
-from kvraft.reasons import Reason
 from kvraft.rpc import authority, jwks, jwt_cache
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.callers import Refused

@@ -14,9 +14,9 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from kvraft import errors
+from kvraft.api import errors
+from kvraft.api.reasons import UNREAD
 from kvraft.node.sharing import Share
-from kvraft.reasons import UNREAD
 from kvraft.v1 import kv_pb2, pipeline_pb2
 from tests.hostile.http2 import HEADERS, RST_STREAM, Connection, message
 from tests.unit.rpc.conftest import Failed, Service

@@ -7,7 +7,7 @@ import asyncio
 import grpc
 import pytest
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import Machine
 from kvraft.rpc.renewals import Renewals

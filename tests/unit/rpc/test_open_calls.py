@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from google.rpc import code_pb2, status_pb2
 
-from kvraft import errors
-from kvraft.authorization import CLIENT_HEADER, FIND_LEADER_HEADER
+from kvraft.api import errors
+from kvraft.api.authorization import CLIENT_HEADER, FIND_LEADER_HEADER
 from kvraft.rpc import calls, logout
 from kvraft.v1 import auth_pb2, cluster_pb2, kv_pb2, lease_pb2, message_pb2, pipeline_pb2, session_pb2
 from tests.hostile import http2

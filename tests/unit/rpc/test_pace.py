@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.errors import RequestError
-from kvraft.reasons import Reason
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.wire.pace import Pace
 
 

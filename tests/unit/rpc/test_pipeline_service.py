@@ -8,8 +8,8 @@ import asyncio
 import grpc.aio
 import pytest
 
-from kvraft import errors
-from kvraft.errors import no_leader
+from kvraft.api import errors
+from kvraft.api.errors import no_leader
 from kvraft.rpc import outbox
 from kvraft.storage.errors import StorageError
 from kvraft.v1 import client_pb2, common_pb2, kv_pb2, pipeline_pb2

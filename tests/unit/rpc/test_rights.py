@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
 from kvraft.machine.users.auth import BUILT_IN
-from kvraft.operations import operations
-from kvraft.reasons import Reason
 from kvraft.rpc.rights import Rights
 from kvraft.v1 import (
     admin_pb2,

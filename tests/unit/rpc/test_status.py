@@ -8,9 +8,9 @@ import grpc
 import pytest
 from structlog.testing import capture_logs
 
-from kvraft import errors
-from kvraft.errors import RequestError
-from kvraft.reasons import Reason
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.storage.errors import StorageError
 from kvraft.v1 import backup_pb2, cluster_pb2, kv_pb2
 from kvraft.wire.status import code_number, to_status

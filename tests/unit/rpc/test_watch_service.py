@@ -9,11 +9,11 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.settings import NodeSettings
 from kvraft.node.watches import watching
-from kvraft.reasons import Reason
 from kvraft.rpc import watch_responses
 from kvraft.rpc.calls import Calls
 from kvraft.rpc.header import ResponseHeaders

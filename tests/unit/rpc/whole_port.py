@@ -10,7 +10,7 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from kvraft.operations import contract
+from kvraft.api.operations import contract
 from kvraft.rpc.client_port import ClientPort
 from tests.fakes.client_port import client_port
 from tests.unit.rpc.fake_node import FakeNode

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.digest import row_hash
+from kvraft.api.digest import row_hash
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.interfaces import Applied, StateView

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.digest import row_hash
+from kvraft.api.digest import row_hash
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError

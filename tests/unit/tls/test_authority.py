@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from kvraft import exit_codes
-from kvraft.commands import main
-from kvraft.config import load_config
+from kvraft.commands.main import main
+from kvraft.config.settings import load_config
+from kvraft.process import exit_codes
 from kvraft.tls.authority import Authorities
 from kvraft.tls.description import describe
 from kvraft.tls.files import TlsError

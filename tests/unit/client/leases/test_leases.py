@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.client import (
     STALE,
     AtLeast,

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.client import (
     Aborted,
     Client,

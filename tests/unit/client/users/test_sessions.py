@@ -12,6 +12,8 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.client import (
     AlreadyExists,
     AtLeast,
@@ -30,9 +32,7 @@ from kvraft.client import (
 )
 from kvraft.client.users.session_results import OpenSessionResult
 from kvraft.client.users.sessions import Sessions
-from kvraft.errors import RequestError
 from kvraft.node.settings import NodeSettings
-from kvraft.reasons import Reason
 from kvraft.storage.state.history import History
 from kvraft.v1 import common_pb2, session_pb2, session_pb2_grpc
 from kvraft.wire.status import to_status

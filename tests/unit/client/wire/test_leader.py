@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvraft.addresses import MemberAddresses
+from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Unauthenticated, Unavailable
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import ELECTION_S, Leader

@@ -10,8 +10,8 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.descriptor_pb2 import MethodOptions
 
 import kvraft.client
+from kvraft.api.operations import contract
 from kvraft.client.wire.method import Method
-from kvraft.operations import contract
 from kvraft.v1 import pipeline_pb2, user_data_pb2
 
 MODULES = [

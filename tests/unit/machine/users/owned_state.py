@@ -12,8 +12,8 @@ from types import FrameType
 
 from google.protobuf.message import Message
 
+from kvraft.api.operations import operations
 from kvraft.machine.users import keys, letters
-from kvraft.operations import operations
 from tests.unit.machine.plain_state import PlainState
 
 SLOT_AT = {4: 1, 5: 5, 6: 1}

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import dead_letters, keys, queues, receipts
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2, session_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 from tests.unit.machine.users.user_store import START_MS

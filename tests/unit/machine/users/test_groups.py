@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvraft.api.limits import LIST_WORK_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.limits import LIST_WORK_MAX
 from kvraft.machine.results import Failed, ListResult, UserDataResult
 from kvraft.machine.users import group_commands, groups, keys, letters
 from kvraft.machine.users.rows import find_user
-from kvraft.reasons import Reason
 from kvraft.v1 import admin_pb2, group_pb2, session_pb2
 from tests.unit.machine.users.user_store import START_MS, UserStore
 

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvraft.limits import PREKEYS_MAX, PREKEYS_TAKEN_MAX
+from kvraft.api.limits import PREKEYS_MAX, PREKEYS_TAKEN_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine import new_beginning
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.check import StateCheck
-from kvraft.reasons import Reason
 from kvraft.v1 import prekey_pb2, session_pb2
 from tests.unit.machine.users.message_store import check_laws
 from tests.unit.machine.users.user_store import UserStore

@@ -10,8 +10,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.users import due, queues
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 

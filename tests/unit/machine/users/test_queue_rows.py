@@ -6,7 +6,7 @@ from dataclasses import fields
 
 import pytest
 
-from kvraft import limits
+from kvraft.api import limits
 from kvraft.machine.answers import decode_answer, encode_answer, tells_of_users
 from kvraft.machine.results import PLAIN_PUT, Answer, ListResult
 from kvraft.machine.send_result import SendResult

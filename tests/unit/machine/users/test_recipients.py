@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users.recipients import Recipient, recipients
-from kvraft.reasons import Reason
 from tests.unit.machine.users.message_store import MessageStore
 
 

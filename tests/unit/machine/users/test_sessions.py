@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import lease_commands
 from kvraft.machine.results import RevokeLeaseResult
@@ -17,7 +18,6 @@ from kvraft.machine.users.presence import Presence, presence
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.sessions import DAY_MS
 from kvraft.machine.users.space import SessionEnd
-from kvraft.reasons import Reason
 from kvraft.v1 import session_pb2
 from tests.unit.machine.users.user_store import START_MS, TTL_MS, UserStore
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from kvraft.api.reasons import Reason
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users import letters
-from kvraft.reasons import Reason
 from kvraft.v1 import group_pb2
 from tests.unit.machine.users.message_store import MessageStore, check_laws
 from tests.unit.machine.users.user_store import START_MS

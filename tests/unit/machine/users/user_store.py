@@ -6,12 +6,12 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer, Failed, GrantLeaseResult, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.reasons import Reason
 from kvraft.v1 import message_pb2, user_data_pb2
 from tests.unit.machine.users.owned_state import OwnedState, slot_of_owner
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION
 from kvraft.machine.users import queues

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft import errors
-from kvraft.errors import RequestError
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.deliveries.events import CommandRefused
 from kvraft.node.sharing import Share

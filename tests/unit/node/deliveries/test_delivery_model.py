@@ -7,7 +7,7 @@ from __future__ import annotations
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvraft import errors
+from kvraft.api import errors
 from kvraft.node.deliveries import delivery_stream
 from kvraft.v1 import message_pb2
 from tests.unit.node.deliveries.delivery_world import (

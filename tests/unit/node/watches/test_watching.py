@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.node.watches import watching
 from kvraft.node.watches.watched_keys import RowRange
 from kvraft.node.watches.watching import (
@@ -24,7 +25,6 @@ from kvraft.node.watches.watching import (
 )
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
-from kvraft.reasons import Reason
 from kvraft.storage.interfaces import Change, HistoryLimits
 from kvraft.storage.state import LayeredState, history
 from tests.fakes.memory_engine import MemoryEngine

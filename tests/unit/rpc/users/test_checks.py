@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.rpc.users import checks, contact_requests, group_requests, message_requests, session_requests
 from kvraft.rpc.users.field_rules import check_of
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from google.protobuf.message import Message
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.rpc.users.field_rules import MissingRuleError, check_of
 from kvraft.v1 import contact_pb2, group_pb2
 

@@ -10,7 +10,7 @@ import grpc
 import pytest
 from google.protobuf.message import Message
 
-from kvraft.reasons import Reason
+from kvraft.api.reasons import Reason
 from kvraft.v1 import client_pb2, common_pb2, contact_pb2, message_pb2, pipeline_pb2, session_pb2
 from tests.unit.rpc.conftest import Failed, Service
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
 from kvraft.rpc import page_tokens
 from kvraft.rpc.pages import PAGE_BYTES_MAX, last_id, take
 from kvraft.rpc.users.contact_service import _Place

@@ -12,11 +12,11 @@ from google.protobuf.message import Message
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from kvraft.errors import RequestError
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.settings import NodeSettings
 from kvraft.node.sharing import Share
-from kvraft.reasons import Reason
 from kvraft.rpc import watch_responses
 from kvraft.rpc.calls import Calls
 from kvraft.rpc.header import ResponseHeaders

@@ -8,7 +8,7 @@ import pytest
 
 from kvraft.client import Client, InvalidArgument
 from kvraft.internal.v1 import command_pb2
-from kvraft.peers.forwarded_commands import check_commands
+from kvraft.rpc.forwarded_commands import check_commands
 from tests.fakes.one_node import one_node
 
 

@@ -1,0 +1,15 @@
+"""Definitions shared by clients and servers.
+
+Modules:
+
+    operations     every RPC and command, as the protos describe it
+    limits         size and count limits
+    reasons        the table of error reasons
+    errors         the exception for a failed request
+    authorization  request metadata that carries credentials
+    addresses      parsing and checking network addresses
+    invitation     the value with which a new node joins a cluster
+    digest         row hashes and the state digest
+    text_files     encodings, line endings and letter case of users' files
+    copyable       exceptions that can be pickled
+"""

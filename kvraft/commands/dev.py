@@ -1,0 +1,317 @@
+"""`kvraft dev`: a cluster of child processes on this machine, and a line for whatever happens to them.
+
+The nodes are ordinary `kvraft serve` processes; nothing here is needed for them to work. A node that
+dies stays dead, so that one can see the others go on without it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from shlex import quote
+
+import click
+
+from kvraft.api.addresses import AddressError, MemberAddresses, check_address
+from kvraft.api.copyable import Copyable
+from kvraft.client import Client, DeadlineExceeded, KvraftError, Role, Unavailable
+from kvraft.etcd.server import EtcdServer
+from kvraft.local.auth import LocalAuth
+from kvraft.local.certs import LocalCertificates
+from kvraft.local.child_nodes import gateway_log_path, log_path, loopback_members, start_gateway, start_node
+from kvraft.local.issuer import LocalIssuer
+from kvraft.process import exit_codes, signals
+from kvraft.proxy.backend import Backend
+from kvraft.storage.log import read_identity
+
+STOP_TIMEOUT_S = 15.0
+"""After SIGTERM; then SIGKILL."""
+POLL_INTERVAL_S = 0.2
+"""How often the nodes are looked at, and asked who leads."""
+
+
+@dataclass(slots=True)
+class _Child:
+    """A process of the cluster: a node, or the gateway before them."""
+
+    name: str
+    address: str
+    """Where it serves."""
+    log_path: Path
+    process: subprocess.Popen[bytes]
+    answered: bool = False
+
+    def say(self, event: str) -> None:
+        click.echo(f"{self.name}: {event}")
+
+
+def run(
+    *,
+    nodes: int,
+    data_directory: Path,
+    base_port: int,
+    secure: bool,
+    gateway: bool = False,
+    etcd_address: str | None = None,
+    auth: bool = False,
+    origins: Sequence[str] = (),
+) -> int:
+    """Runs the cluster until a signal; the exit code. With `secure` links are encrypted, with certificates
+    that lie beside the data. With `gateway` there is one, at the port behind those of the nodes. With
+    `etcd_address` etcd's clients are served there. `auth` implies `secure` and `gateway`, and enables
+    RBAC."""
+    secure, gateway = secure or auth, gateway or auth or bool(origins)
+    members = loopback_members(nodes, base_port)
+    gateway_address = f"127.0.0.1:{base_port + 2 * nodes}" if gateway else None
+    try:
+        _check_addresses(members)
+        if gateway_address is not None:
+            _check_address(gateway_address, "the gateway")
+        if etcd_address is not None:
+            _check_etcd_address(etcd_address)
+        _check_data(data_directory, members)
+        if not auth and LocalIssuer.exists(data_directory):
+            raise _Refused(
+                f"{data_directory} holds a cluster with RBAC enabled: add --auth, or use another --data-dir",
+                exit_codes.DATA_DIRECTORY_REFUSED,
+            )
+        data_directory.mkdir(parents=True, exist_ok=True)
+        for node_id in members:
+            log_path(data_directory, node_id).open("ab").close()
+        certificates = LocalCertificates(data_directory / "certs", members) if secure else None
+        credentials = LocalAuth(data_directory, certificates) if auth and certificates else None
+    except _Refused as refusal:
+        click.echo(f"kvraft: {refusal}", err=True)
+        return refusal.exit_code
+    except (OSError, ValueError) as error:
+        click.echo(f"kvraft: the data directory {data_directory} cannot be used: {error}", err=True)
+        return exit_codes.DATA_DIRECTORY_REFUSED
+    return asyncio.run(
+        _run(
+            members,
+            data_directory,
+            certificates,
+            credentials,
+            gateway_address=gateway_address,
+            etcd_address=etcd_address,
+            origins=origins,
+        )
+    )
+
+
+class _Refused(Copyable):
+    """The cluster is not started; the message says why."""
+
+    def __init__(self, problem: str, exit_code: int) -> None:
+        super().__init__(problem)
+        self.exit_code = exit_code
+
+
+def _check_addresses(members: Mapping[int, MemberAddresses]) -> None:
+    for node_id, member in members.items():
+        for address in (member.client_address, member.peer_address):
+            _check_address(address, f"node{node_id}")
+
+
+def _check_address(address: str, whose: str) -> None:
+    try:
+        check_address(address)
+    except AddressError as error:
+        raise _Refused(
+            f"{error}. {whose} needs it: stop what has it, or choose others with --base-port",
+            exit_codes.ADDRESS_IN_USE,
+        ) from None
+
+
+def _check_etcd_address(address: str) -> None:
+    try:
+        check_address(address)
+    except (ValueError, AddressError) as error:
+        raise _Refused(f"{error}. Choose another one: --etcd HOST:PORT", exit_codes.ADDRESS_IN_USE) from None
+
+
+def _check_data(data_directory: Path, members: Mapping[int, MemberAddresses]) -> None:
+    """Nodes of another cluster must not come up beside those that begin a new one."""
+    if not data_directory.exists():
+        return
+    # (`Path.glob` finds nothing in a directory that it may not read.)
+    for node in sorted(data_directory.iterdir()):
+        log = node / "log"
+        identity = read_identity(log) if node.name.startswith("node") and log.is_dir() else None
+        if identity is not None and identity.founders.voters != tuple(members):
+            count = len(identity.founders.voters)
+            raise _Refused(
+                f"{data_directory} holds a cluster of {count} nodes, and {len(members)} were asked for: "
+                f"start it with --nodes {count}, or give the new cluster another --data-dir",
+                exit_codes.DATA_DIRECTORY_REFUSED,
+            )
+
+
+async def _run(
+    members: Mapping[int, MemberAddresses],
+    data_directory: Path,
+    certificates: LocalCertificates | None,
+    credentials: LocalAuth | None,
+    *,
+    gateway_address: str | None,
+    etcd_address: str | None,
+    origins: Sequence[str],
+) -> int:
+    stopping = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    signals.on_stop(lambda: loop.call_soon_threadsafe(stopping.set))
+    nodes: list[_Child] = []
+    gateway: _Child | None = None
+    tls = None if certificates is None else certificates.caller
+    try:
+        for node_id, member in members.items():
+            process = start_node(
+                node_id=node_id,
+                cluster_name="dev",
+                directory=data_directory,
+                members=members,
+                flags=[] if certificates is None else certificates.flags(node_id),
+            )
+            log = log_path(data_directory, node_id)
+            nodes.append(_Child(f"node{node_id}", member.client_address, log, process))
+        endpoints = ",".join(member.client_address for member in members.values())
+        click.echo(f"export KVRAFT_ENDPOINTS={endpoints}")
+        if tls is not None:
+            click.echo(tls.exports)
+        if credentials is not None:
+            await _enable_auth(credentials, endpoints, data_directory, nodes, stopping)
+        if gateway_address is not None and not stopping.is_set():
+            process = start_gateway(
+                directory=data_directory, members=members, address=gateway_address, tls=tls, origins=origins
+            )
+            gateway = _Child("gateway", gateway_address, gateway_log_path(data_directory), process)
+        async with AsyncExitStack() as stack:
+            if etcd_address is not None:
+                server = EtcdServer(Backend(endpoints, tls, 5.0), (f"http://{etcd_address}",))
+                await stack.enter_async_context(server.serving(etcd_address))
+                click.echo(f"export ETCDCTL_ENDPOINTS={etcd_address}")
+            observer_tls = tls if credentials is None else credentials.admin_tls
+            client = await stack.enter_async_context(Client(endpoints, tls=observer_tls, timeout_s=2))
+            return await _watch(nodes, gateway, client, stopping)
+    except _Refused as refusal:
+        click.echo(f"kvraft: {refusal}", err=True)
+        return refusal.exit_code
+    finally:
+        for child in [*nodes, *([] if gateway is None else [gateway])]:
+            _kill(child)
+
+
+async def _enable_auth(
+    credentials: LocalAuth, endpoints: str, directory: Path, nodes: list[_Child], stopping: asyncio.Event
+) -> None:
+    """Enables RBAC as soon as there is a leader, and prints how to authenticate. Raises _Refused."""
+    while not stopping.is_set():
+        try:
+            await asyncio.to_thread(credentials.provision, endpoints, timeout_s=2)
+        except KvraftError as error:
+            has_quorum = 2 * sum(node.process.poll() is None for node in nodes) > len(nodes)
+            if not has_quorum or not isinstance(error, Unavailable | DeadlineExceeded):
+                problem = f"cannot enable RBAC: {error}; the node logs are in {directory}"
+                raise _Refused(problem, exit_codes.UNEXPECTED) from None
+        else:
+            click.echo(f"export KVRAFT_TOKEN_FILE={quote(str(credentials.service_token_file))}")
+            click.echo(f"# administrator: kvctl --token-file {quote(str(credentials.admin_token_file))} ...")
+            click.echo(f"# end-user JWT: kvraft dev-token --data-dir {quote(str(directory))} USER")
+            return
+
+
+async def _watch(nodes: list[_Child], gateway: _Child | None, client: Client, stopping: asyncio.Event) -> int:
+    """Tells what happens, until a signal or until no node is left."""
+    ends = [asyncio.create_task(_tell_end(node)) for node in nodes]
+    all_gone = asyncio.gather(*ends)
+    children = [*nodes]
+    if gateway is not None:
+        children.append(gateway)
+        ends.append(asyncio.create_task(_tell_gateway(gateway)))
+    stop = asyncio.create_task(stopping.wait())
+    observer = asyncio.create_task(_tell_elections(nodes, client))
+    await asyncio.wait((all_gone, stop, observer), return_when=asyncio.FIRST_COMPLETED)
+    if observer.done():
+        observer.result()
+    observer.cancel()
+    if not stop.done():
+        stop.cancel()
+        click.echo("kvraft: no node is left", err=True)
+        codes = {node.process.returncode for node in nodes}
+        code = codes.pop()
+        return exit_codes.UNEXPECTED if codes or code not in exit_codes.MEANINGS else code
+    for child in children:
+        if child.process.poll() is None:
+            child.process.terminate()
+    await asyncio.wait(ends, timeout=STOP_TIMEOUT_S)
+    for child in children:
+        if _kill(child):
+            child.say(f"did not stop within {STOP_TIMEOUT_S:.0f} s, and was killed")
+    await asyncio.gather(*ends)
+    return exit_codes.OK
+
+
+async def _tell_gateway(gateway: _Child) -> None:
+    """Tells when it serves, and how it ends."""
+    while gateway.process.poll() is None and not gateway.answered:
+        try:
+            _, writer = await asyncio.open_connection(*gateway.address.split(":"))
+        except OSError:
+            await asyncio.sleep(POLL_INTERVAL_S)
+        else:
+            writer.close()
+            gateway.answered = True
+            gateway.say(f"started, serves http://{gateway.address}, logs to {gateway.log_path}")
+    await _tell_end(gateway)
+
+
+async def _tell_end(node: _Child) -> None:
+    code = await _end_of(node.process)
+    if code == exit_codes.OK:
+        node.say("stopped")
+    elif code < 0:
+        node.say(f"died ({signal.Signals(-code).name}); its log is {node.log_path}")
+    else:
+        meaning = exit_codes.MEANINGS.get(code, "not one of kvraft's")
+        node.say(f"died (exit code {code}, {meaning}); its log is {node.log_path}")
+
+
+async def _end_of(process: subprocess.Popen[bytes]) -> int:
+    while True:
+        code = process.poll()
+        if code is not None:
+            return code
+        await asyncio.sleep(POLL_INTERVAL_S)
+
+
+async def _tell_elections(nodes: list[_Child], client: Client) -> None:
+    """Asks the nodes, again and again, and tells who answers for the first time and who leads anew."""
+    led_term = 0
+    while True:
+        for node in nodes:
+            if node.process.poll() is not None:
+                continue
+            try:
+                status = await client.cluster.status(node.address)
+            except KvraftError:
+                continue  # not up yet, or about to end; the process itself tells which
+            if not node.answered:
+                node.answered = True
+                node.say(f"started, serves clients at {node.address}, logs to {node.log_path}")
+            if status.role is Role.LEADER and status.header.term > led_term:
+                led_term = status.header.term
+                node.say(f"elected leader in term {led_term}")
+        await asyncio.sleep(POLL_INTERVAL_S)
+
+
+def _kill(child: _Child) -> bool:
+    """Kills a process. Returns whether there was still something to kill."""
+    if child.process.poll() is not None:
+        return False
+    child.process.kill()
+    return True

@@ -1,0 +1,323 @@
+"""The commands of `kvraft` that run a node, a cluster on this machine, or the demonstration. Others lie with
+what they are for."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from kvraft.commands.certs import certs
+from kvraft.config.flags import config_flags, or_refuse, read_flags
+from kvraft.config.settings import ServerConfig, as_toml
+from kvraft.config.values import read_directory
+from kvraft.console.commands import console
+from kvraft.etcd.commands import etcd
+from kvraft.gateway.commands import gateway
+from kvraft.process import exit_codes, log_output, signals
+from kvraft.process.descriptors import TooFewDescriptorsError
+from kvraft.process.logs import configure_logs
+from kvraft.process.usage import check_python, refuse
+from kvraft.rescue.commands import inspect, recover, restore
+from kvraft.version import __version__, described
+
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+T = TypeVar("T")
+
+SERVE_HELP = """Runs one node until SIGTERM or Ctrl-C.
+
+A node needs an id, the name of its cluster, a data directory of its own, and, to begin a cluster, the
+list of its first members: at which address each serves clients, and at which the other members. Who belongs
+to a cluster that is there is changed by `kvctl member`; a node joins it with what `kvctl member add` prints.
+
+\b
+Three nodes on this machine, each in a terminal of its own:
+  kvraft serve --node-id 1 --data-dir data/1 --config cluster.toml
+  kvraft serve --node-id 2 --data-dir data/2 --config cluster.toml
+  kvraft serve --node-id 3 --data-dir data/3 --config cluster.toml
+
+\b
+with this cluster.toml:
+  cluster_name = "chat"
+  initial_members = [
+    { id = 1, client_address = "127.0.0.1:7001", peer_address = "127.0.0.1:7002" },
+    { id = 2, client_address = "127.0.0.1:7003", peer_address = "127.0.0.1:7004" },
+    { id = 3, client_address = "127.0.0.1:7005", peer_address = "127.0.0.1:7006" },
+  ]
+
+\b
+or without a file, the same --initial-member flags for every node:
+  kvraft serve --node-id 1 --cluster-name chat --data-dir data/1 \\
+    --initial-member 1=127.0.0.1:7001,127.0.0.1:7002 \\
+    --initial-member 2=127.0.0.1:7003,127.0.0.1:7004 \\
+    --initial-member 3=127.0.0.1:7005,127.0.0.1:7006
+
+Every flag can be a key of the file (--node-id is node_id) or a variable (KVRAFT_NODE_ID). Flags
+win over variables, variables over the file.
+
+\b
+Exit codes:
+"""
+SERVE_HELP += "".join(f"  {code}  {meaning}\n" for code, meaning in exit_codes.MEANINGS.items())
+
+
+class _Directory(click.ParamType[Path]):
+    """The path of a directory that may be missing, as `kvraft serve` takes it."""
+
+    name = "directory"
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> Path:
+        try:
+            path = read_directory(value)
+        except ValueError as error:
+            self.fail(str(error) or "it is empty", param, ctx)
+        try:
+            is_other = path.exists() and not path.is_dir()
+        except OSError as error:
+            self.fail(f"{path} cannot be used: {error.strerror}", param, ctx)
+        if is_other:
+            self.fail(f"{path} is not a directory", param, ctx)
+        return path
+
+
+@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.version_option(described(), message="%(prog)s %(version)s")
+def main() -> None:
+    """kvraft: a replicated store for messaging back ends."""
+
+
+@main.command(help=SERVE_HELP)
+@click.option(
+    "--stop-at-eof",
+    is_flag=True,
+    help="Stop when stdin ends: the node does not outlive the process that holds the other end of the pipe.",
+)
+@config_flags
+def serve(
+    file: Path | None,
+    initial_members: tuple[str, ...],
+    insecure: bool,
+    stop_at_eof: bool,
+    **flags: str | None,
+) -> None:
+    check_python()
+    if stop_at_eof:
+        signals.stop_at_eof()
+
+    def load() -> ServerConfig:
+        return read_flags(file, initial_members, insecure=insecure, flags=flags)[0]
+
+    config = or_refuse(load)
+    configure_logs(
+        level=config.log_level, log_format=config.log_format, node=config.node_id, cluster=config.cluster_name
+    )
+    import uvloop
+
+    from kvraft.server import main as server
+    from kvraft.tls.files import TlsError
+
+    try:
+        code = uvloop.run(server.run(config, load))
+    except (TooFewDescriptorsError, TlsError) as error:
+        refuse(str(error))
+    sys.exit(code)
+
+
+@main.group("config")
+def config_commands() -> None:
+    """Looks at a configuration without running a node."""
+
+
+@config_commands.command()
+@config_flags
+def check(file: Path | None, initial_members: tuple[str, ...], insecure: bool, **flags: str | None) -> None:
+    """Says whether `kvraft serve` would take these flags, variables and this file.
+
+    \b
+    kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
+    """
+    config, _ = or_refuse(lambda: read_flags(file, initial_members, insecure=insecure, flags=flags))
+    from kvraft.server.tls import NodeTls
+    from kvraft.tls.files import TlsError
+
+    try:
+        for warning in NodeTls(config).check():
+            click.echo(f"warning: {warning}", err=True)
+    except TlsError as error:
+        refuse(str(error))
+    click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")
+
+
+@config_commands.command("show")
+@config_flags
+def show_config(
+    file: Path | None, initial_members: tuple[str, ...], insecure: bool, **flags: str | None
+) -> None:
+    """Prints every key as `kvraft serve` would take it, as TOML, with where it was found.
+
+    \b
+    kvraft config show --config /etc/kvraft/kvraft.toml --node-id 1
+    """
+    config, sources = or_refuse(lambda: read_flags(file, initial_members, insecure=insecure, flags=flags))
+    for line in as_toml(config, sources):
+        click.echo(line)
+
+
+@main.command()
+@click.option("--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="How many nodes.")
+@click.option(
+    "--data-dir",
+    type=_Directory(),
+    required=True,
+    help="Where the nodes keep their data; kept when they stop.",
+)
+@click.option(
+    "--base-port",
+    type=click.IntRange(1, 65_000),
+    default=7001,
+    show_default=True,
+    help="The first of two ports for each node: clients, then peers.",
+)
+@click.option("--secure", is_flag=True, help="Encrypt all links; the certificates lie in DATA_DIR/certs.")
+@click.option(
+    "--auth",
+    is_flag=True,
+    help="Use the production configuration: mTLS, RBAC with a least-privilege service role, a local JWT "
+    "issuer and the gateway. Tokens are stored in DATA_DIR/auth.",
+)
+@click.option("--gateway", is_flag=True, help="Serve REST too, at the port behind those of the nodes.")
+@click.option(
+    "--allow-origin",
+    "origins",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Allow pages from this origin, such as http://localhost:8000, to call the gateway. Repeatable; "
+    "implies --gateway.",
+)
+@click.option(
+    "--etcd",
+    "etcd_address",
+    is_flag=False,
+    flag_value="127.0.0.1:2379",
+    metavar="[HOST:PORT]",
+    help="Serve etcd's clients too, here or at 127.0.0.1:2379.",
+)
+def dev(
+    *,
+    nodes: int,
+    data_dir: Path,
+    base_port: int,
+    secure: bool,
+    auth: bool,
+    gateway: bool,
+    origins: tuple[str, ...],
+    etcd_address: str | None,
+) -> None:
+    """Runs a cluster on this machine until Ctrl-C, and keeps its data for the next time.
+
+    Each node is a process of its own. Kill one and see what happens; start again to have it back.
+    """
+    check_python()
+    from kvraft.commands import dev as cluster
+
+    log_output.take_over("stdout")
+    code = cluster.run(
+        nodes=nodes,
+        data_directory=data_dir,
+        base_port=base_port,
+        secure=secure,
+        gateway=gateway,
+        etcd_address=etcd_address,
+        auth=auth,
+        origins=origins,
+    )
+    sys.exit(code)
+
+
+@main.command("dev-token")
+@click.argument("user_id", metavar="USER")
+@click.option("--data-dir", type=_Directory(), required=True, help="Data directory of `kvraft dev --auth`.")
+@click.option("--device", default="", help="Restrict the token to this device ID (default: all devices).")
+@click.option(
+    "--lifetime-s",
+    type=click.IntRange(1, 86_400),
+    default=3_600,
+    show_default=True,
+    help="Token lifetime in seconds.",
+)
+def dev_token(*, user_id: str, data_dir: Path, device: str, lifetime_s: int) -> None:
+    """Print a development JWT for an end user.
+
+    The token is signed by the local issuer of `kvraft dev --auth`.
+    """
+    from kvraft.local.issuer import LocalIssuer
+
+    if not LocalIssuer.exists(data_dir):
+        refuse(f"{data_dir} has no JWT issuer: run `kvraft dev --auth --data-dir {data_dir}` first")
+    try:
+        click.echo(LocalIssuer(data_dir).mint(user_id, device_id=device, lifetime_s=lifetime_s))
+    except ValueError as error:
+        refuse(str(error))
+
+
+@main.command(hidden=True)
+def version() -> None:
+    """Print the version number."""
+    click.echo(__version__)
+
+
+@main.command()
+@click.option(
+    "--data-dir",
+    type=_Directory(),
+    help="An empty directory for the data of the three nodes; default: a temporary one.",
+)
+def demo(data_dir: Path | None) -> None:
+    """Messages for people who are offline, blocked or in a group, a killed leader, and a count.
+
+    Ends with exit code 0 only if nothing was lost, duplicated or out of order.
+    """
+    check_python()
+    from kvraft import demo as demonstration
+    from kvraft.local.child_nodes import TemporaryDirectory
+
+    log_output.take_over("stdout")
+    if data_dir is None:
+        with TemporaryDirectory("kvraft-demo-") as temporary:
+            sys.exit(demonstration.main(temporary))
+    try:
+        data_dir.mkdir(parents=True, exist_ok=True)
+        is_empty = not any(data_dir.iterdir())
+    except OSError as error:
+        refuse(f"the directory {data_dir} cannot be used: {error}")
+    if not is_empty:
+        refuse(f"--data-dir {data_dir} is not empty; the demonstration wants an empty directory")
+    sys.exit(demonstration.main(data_dir))
+
+
+for command in (certs, console, etcd, gateway, inspect, recover, restore):
+    main.add_command(command)
+
+
+def run() -> int:
+    """Runs the command line of this process; its exit code. Whatever went wrong is said in a sentence; what
+    nobody expected, with its traceback."""
+    log_output.take_over("stderr")
+    try:
+        main(prog_name="kvraft")
+        code = exit_codes.OK
+    except SystemExit as end:
+        code = end.code if isinstance(end.code, int) else exit_codes.UNEXPECTED
+    except OSError as error:
+        click.echo(f"kvraft: {error}", err=True)
+        code = exit_codes.UNEXPECTED
+    except BaseException:  # noqa: BLE001 - the end of the process
+        traceback.print_exc()
+        click.echo("kvraft: an unexpected error, which is a bug: please report what is above", err=True)
+        code = exit_codes.UNEXPECTED
+    log_output.finish()
+    return code

@@ -1,0 +1,356 @@
+"""What a node is told: a TOML file, then KVRAFT_* variables, then flags, the later one winning.
+
+Every value is checked where it enters, so that an error can say where it was found; what concerns
+several values is checked at the end. docs/operations.md lists every key.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import tomllib
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field, fields
+from datetime import timedelta
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, NoReturn
+
+from kvraft.api import text_files
+from kvraft.api.addresses import MemberAddresses, is_loopback
+from kvraft.api.invitation import Invitation
+from kvraft.api.limits import NUMBER_MAX
+from kvraft.backup.retention import Retention
+from kvraft.config.values import FORMER_KEYS, KEYS, ConfigError, did_you_mean
+from kvraft.node.settings import NodeSettings
+from kvraft.process.logs import LogFormat, LogLevel
+from kvraft.raft.settings import Settings
+
+# `opentelemetry` is a namespace package: any one of its distributions makes it importable.
+_TRACING_PACKAGES = {
+    "opentelemetry.sdk.trace": "opentelemetry-sdk",
+    "opentelemetry.exporter.otlp.proto.http": "opentelemetry-exporter-otlp-proto-http",
+}
+RELOADABLE = frozenset(
+    {"disk_reserve_bytes", "state_quota_bytes", "slow_call_ms", "tracing_ratio", "log_level"}
+)
+"""Keys that a node takes anew while it runs. (Certificates are read anew whenever their files change.)"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerConfig:
+    """Everything `kvraft serve` can be told."""
+
+    node_id: int
+    cluster_name: str
+    data_dir: Path
+    """Absolute."""
+    client_address: str
+    """host:port to listen at for clients."""
+    peer_address: str
+    """host:port to listen at for the other members."""
+    initial_members: Mapping[int, MemberAddresses] = field(default_factory=dict)
+    """By node id, ascending, this node included: those a new cluster begins with. Who belongs to one that is
+    there is in its log."""
+    join: Invitation | None = None
+    """Instead of them: the place of a new node in a cluster that is there."""
+    election_timeout_ms: int = Settings().election_timeout_ms
+    heartbeat_interval_ms: int = Settings().heartbeat_interval_ms
+    thrift_ms: int = Settings().thrift_ms
+    flush_interval_ms: int = NodeSettings().flush_interval_ms
+    segment_bytes: int = 64 << 20
+    erasure_delay_ms: int = NodeSettings().erasure_delay_ms
+    log_retained_bytes: int = NodeSettings().log_retained_bytes
+    client_connections_max: int = 10_000
+    """Fewer if the limit of open files leaves fewer."""
+    disk_reserve_bytes: int = 256 << 20
+    """With less free on the disk, writes that grow the state are refused."""
+    state_quota_bytes: int = 0
+    """Near this size of the state writes that grow it are refused; 0: as large as the disk lets."""
+    memory_bytes_max: int = NodeSettings().memory_bytes_max
+    history_revisions_max: int = NodeSettings().history_revisions_max
+    history_bytes_max: int = NodeSettings().history_bytes_max
+    history_age_ms_max: int = NodeSettings().history_age_ms_max
+    local_socket: Path | None = None
+    """A Unix socket whose callers may do everything; None: there is none."""
+    backup_directory: Path | None = None
+    """Where the cluster puts a backup by itself after every interval; None: nowhere."""
+    backup_interval_ms: int = 86_400_000
+    backup_keep: Retention = field(default_factory=Retention)
+    backup_key_file: Path | None = None
+    backup_command: str = ""
+    """Is run with the path of each new backup behind it."""
+    ops_address: str | None = None
+    """Where metrics and health are served by HTTP; None: nowhere."""
+    slow_call_ms: int = 500
+    """A call that takes longer is logged, with where its time went."""
+    tracing_endpoint: str | None = None
+    """The URL of a collector that takes OTLP by HTTP; None: nothing is traced."""
+    tracing_ratio: float = 0.001
+    """Of calls whose callers trace nothing, so many are traced."""
+    log_level: LogLevel = "info"
+    log_format: LogFormat = "text"
+    tls_cert_file: Path | None = None
+    """What the client port shows; it then speaks TLS alone."""
+    tls_key_file: Path | None = None
+    tls_client_ca_file: Path | None = None
+    """Authorities of callers: who has no certificate of one is not let in."""
+    peer_tls_cert_file: Path | None = None
+    """What this node shows to the other members, on its peer port and as a caller at theirs."""
+    peer_tls_key_file: Path | None = None
+    peer_tls_ca_file: Path | None = None
+    insecure: bool = False
+    """Plaintext also beyond this machine."""
+
+    @property
+    def backups_kept(self) -> timedelta | None:
+        """How long the backups are kept at most that the cluster makes by itself; None: it makes none."""
+        if self.backup_directory is None:
+            return None
+        return self.backup_keep.longest(timedelta(milliseconds=self.backup_interval_ms))
+
+    @property
+    def transport_flags(self) -> list[str]:
+        """The flags that give a new member the same transport security as this node."""
+        files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
+        flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
+        return [*flags, flag("insecure")] if self.insecure else flags
+
+    @property
+    def cluster_id(self) -> int:
+        """Of a cluster that begins, or that is joined: equal on all members. A new one's is a digest of its
+        name and first members, so that they need not ask each other."""
+        if self.join is not None:
+            return self.join.cluster_id
+        digest = hashlib.blake2b(self.cluster_name.encode(), digest_size=8)
+        for node_id in sorted(self.initial_members):
+            digest.update(b"\0" + node_id.to_bytes(8, "big"))
+        return int.from_bytes(digest.digest(), "big") & NUMBER_MAX
+
+
+def load_config(
+    *, file: Path | None, environment: Mapping[str, str], flags: Mapping[str, str]
+) -> tuple[ServerConfig, Mapping[str, str]]:
+    """Reads and checks everything. Returns it, and where each key was found that was set. `flags` are texts
+    by key, with members as in KVRAFT_INITIAL_MEMBERS. Raises ConfigError."""
+    found = _Found()
+    if file is not None:
+        found.read_file(file)
+    # Other names that begin with KVRAFT_ are not ours to judge: Kubernetes makes up KVRAFT_PORT for a
+    # service called kvraft, and kvctl has its own.
+    for name in (*FORMER_KEYS, *KEYS):  # the current name overrides the former one
+        key, variable = FORMER_KEYS.get(name, name), environment_variable(name)
+        if variable in environment:
+            found.read_text(f"environment variable {variable}", key, environment[variable])
+    for key, text in flags.items():
+        found.read_text(flag(key), key, text)
+    return found.config(), found.sources
+
+
+def reloaded(running: ServerConfig, found: ServerConfig) -> ServerConfig:
+    """Returns what a node is to go on with that finds another configuration. Raises ConfigError if more was
+    changed than `RELOADABLE`."""
+    changed = {
+        each.name for each in fields(running) if getattr(running, each.name) != getattr(found, each.name)
+    }
+    if others := sorted(changed - RELOADABLE):
+        raise ConfigError(f"{', '.join(others)} changed, which needs a restart; nothing was taken")
+    return found
+
+
+def as_toml(config: ServerConfig, sources: Mapping[str, str]) -> Iterator[str]:
+    """Yields a line for each key: as it stands in a file, and where it was found."""
+    for key in KEYS:
+        value = getattr(config, key)
+        if key == "join" and value is not None:
+            yield "# join = ...   (whoever has the invitation can use it)"
+        elif value in (None, "", {}):
+            yield f"# {key} is not set"
+        else:
+            yield f"{key} = {_toml(value)}   # {sources.get(key, 'default')}"
+
+
+def _toml(value: object) -> str:
+    if isinstance(value, Mapping):
+        tables = (
+            f'id = {node_id}, client_address = "{each.client_address}", peer_address = "{each.peer_address}"'
+            for node_id, each in value.items()
+        )
+        return f"[{', '.join(f'{{ {table} }}' for table in tables)}]"
+    return json.dumps(value if isinstance(value, (bool, int, float)) else str(value), ensure_ascii=False)
+
+
+def environment_variable(key: str) -> str:
+    """Returns the variable that sets a key."""
+    return f"KVRAFT_{key.upper()}"
+
+
+def flag(key: str) -> str:
+    """The flag of `kvraft serve` that sets a key."""
+    return "--initial-member" if key == "initial_members" else f"--{key.replace('_', '-')}"
+
+
+def _missing_tracing_package() -> str | None:
+    """Returns the first package of the `tracing` extra that is not installed, if any."""
+    for module, package in _TRACING_PACKAGES.items():
+        try:
+            if find_spec(module) is None:
+                return package
+        except ModuleNotFoundError:
+            return package
+    return None
+
+
+class _Found:
+    """The values found so far, and where each came from."""
+
+    def __init__(self) -> None:
+        self._values: dict[str, Any] = {}
+        self.sources: dict[str, str] = {}
+        """Of each."""
+
+    def read_file(self, path: Path) -> None:
+        try:
+            table = tomllib.loads(text_files.read_text(path))
+        except OSError as error:
+            raise ConfigError(f"{path}: cannot be read: {error.strerror}") from None
+        except ValueError as error:
+            raise ConfigError(f"{path}: is not TOML: {error}") from None
+        names: dict[str, str] = {}
+        for name, value in table.items():
+            key = FORMER_KEYS.get(name.lower(), name.lower())
+            if table[names.setdefault(key, name)] != value:
+                raise ConfigError(f"{path}: {names[key]} and {name} are the same setting; keep only {key}")
+            if key not in KEYS:
+                raise ConfigError(
+                    f"{path}: unknown key {name!r}{did_you_mean(key, KEYS)}; the keys are {', '.join(KEYS)}"
+                )
+            self._read(f"{path}: {name}", key, value, KEYS[key].from_toml)
+
+    def read_text(self, source: str, key: str, text: str) -> None:
+        self._read(source, key, text, KEYS[key].from_text)
+
+    def _read(self, source: str, key: str, value: object, read: Callable[[Any], Any]) -> None:
+        try:
+            self._values[key] = read(value)
+        except ConfigError as error:
+            raise ConfigError(f"{source}: {error}") from None
+        except (ValueError, LookupError):
+            raise ConfigError(f"{source} is {value!r}; it must be {KEYS[key].allowed}") from None
+        self.sources[key] = source
+
+    def config(self) -> ServerConfig:
+        """Returns the whole, checked across its parts."""
+        values = self._values
+        if "join" in values:
+            self._accept(values["join"])
+        for key in (
+            "node_id",
+            "cluster_name",
+            "data_dir",
+            *(() if "join" in values else ("initial_members",)),
+        ):
+            if key not in values:
+                raise ConfigError(
+                    f"{key} is not set; set it in the configuration file, by {environment_variable(key)} "
+                    f"or by {flag(key)}: {KEYS[key].allowed}"
+                )
+        node_id = values["node_id"]
+        if "join" not in values:
+            members: dict[int, MemberAddresses] = dict(sorted(values["initial_members"].items()))
+            values["initial_members"] = members
+            self._check_members(members)
+            if node_id not in members:
+                ids = ", ".join(map(str, members))
+                self._refuse("node_id", f"is {node_id}, which is not a member; the members are {ids}")
+            self._default("initial_members", members[node_id], "client_address", "peer_address")
+        config = ServerConfig(**values)
+        self._check_timing(config)
+        self._check_links(config)
+        if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
+            self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
+        return config
+
+    def _accept(self, invitation: Invitation) -> None:
+        """Whoever joins need not say again what the invitation says, and may not say otherwise."""
+        if "initial_members" in self._values:
+            self._refuse("join", "is set beside initial_members; a node begins a cluster or joins one")
+        self._default("join", invitation, "node_id", "cluster_name", "client_address", "peer_address")
+        for key in ("node_id", "cluster_name"):
+            if self._values[key] != getattr(invitation, key):
+                self._refuse(
+                    key, f"is {self._values[key]!r}, and the invitation is for {getattr(invitation, key)!r}"
+                )
+
+    def _default(self, source: str, values: MemberAddresses | Invitation, *keys: str) -> None:
+        """What is not set by itself is what `source` says."""
+        for key in keys:
+            if key not in self._values:
+                self._values[key] = getattr(values, key)
+                self.sources[key] = self.sources[source]
+
+    def _check_members(self, members: Mapping[int, MemberAddresses]) -> None:
+        if not members:
+            self._refuse("initial_members", "is empty; list every member, this node included")
+        seen: set[str] = set()
+        for member in members.values():
+            for address in (member.client_address, member.peer_address):
+                if address in seen:
+                    self._refuse(
+                        "initial_members", f"has {address} twice; each service needs an address of its own"
+                    )
+                seen.add(address)
+
+    def _check_timing(self, config: ServerConfig) -> None:
+        if 2 * config.heartbeat_interval_ms > config.election_timeout_ms:
+            key = "election_timeout_ms" if "election_timeout_ms" in self.sources else "heartbeat_interval_ms"
+            self._refuse(
+                key,
+                f"does not fit: the election timeout ({config.election_timeout_ms} ms) must be at least "
+                f"twice the heartbeat interval ({config.heartbeat_interval_ms} ms)",
+            )
+
+    def _check_links(self, config: ServerConfig) -> None:
+        """Half a protection is none: whoever encrypts says it whole, and whoever does not says so."""
+        if config.client_address == config.peer_address:
+            self._refuse(
+                "peer_address", f"is {config.peer_address}, which is also client_address; use two ports"
+            )
+        self._check_complete("tls_cert_file", "tls_key_file", with_them="tls_client_ca_file")
+        self._check_complete("peer_tls_cert_file", "peer_tls_key_file", "peer_tls_ca_file")
+        if config.tls_client_ca_file is not None and config.tls_client_ca_file == config.peer_tls_ca_file:
+            self._refuse(
+                "peer_tls_ca_file",
+                "is also tls_client_ca_file: every caller could speak as a member; use two authorities",
+            )
+        plaintext = {
+            "client_address": config.tls_cert_file is None,
+            "peer_address": config.peer_tls_cert_file is None,
+        }
+        if config.insecure:
+            if not any(plaintext.values()):
+                self._refuse("insecure", "is true, and all links are encrypted; leave it out")
+            return
+        for key in (key for key, is_plaintext in plaintext.items() if is_plaintext):
+            certificate = "tls_cert_file" if key == "client_address" else "peer_tls_cert_file"
+            named = [(key, getattr(config, key))]
+            named += [("initial_members", getattr(each, key)) for each in config.initial_members.values()]
+            for where, address in named:
+                if not is_loopback(address):
+                    self._refuse(
+                        where,
+                        f"has {address}, which other machines can reach, and this link would be plaintext; "
+                        f"set {certificate} and what belongs to it (`kvraft certs` makes them), use a "
+                        "loopback address such as 127.0.0.1, or, on a network you trust, set insecure = true "
+                        "(--insecure)",
+                    )
+
+    def _check_complete(self, *keys: str, with_them: str = "") -> None:
+        """Refuses some of these without the others; `with_them` may be left out, and needs them."""
+        there = [key for key in (*keys, with_them) if key in self._values]
+        missing = [key for key in keys if key not in self._values]
+        if there and missing:
+            self._refuse(there[0], f"is set, and {missing[0]} is not: set both or neither")
+
+    def _refuse(self, key: str, problem: str) -> NoReturn:
+        raise ConfigError(f"{self.sources[key]} {problem}")

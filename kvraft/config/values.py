@@ -1,0 +1,248 @@
+"""How the value of each key of the configuration is read: from TOML, and from the text of a flag or
+variable."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, get_args
+
+from kvraft.api import text_files
+from kvraft.api.addresses import MemberAddresses, parse_address
+from kvraft.api.invitation import Invitation
+from kvraft.api.limits import LEASE_TTL_MS_MAX
+from kvraft.backup.retention import Retention
+from kvraft.process.logs import LogFormat, LogLevel
+
+_NODE_ID_MAX = (1 << 63) - 1
+SOCKET_PATH_BYTES_MAX = 107
+"""What Linux has room for."""
+
+
+class ConfigError(Exception):
+    """The configuration is wrong. The message says where, what was found and what is allowed."""
+
+
+@dataclass(frozen=True, slots=True)
+class ValueKind:
+    """How the value of a key is read. Both readers raise ValueError."""
+
+    allowed: str
+    metavar: str
+    """What stands for the value in the usage of a command."""
+    from_toml: Callable[[Any], Any]
+    from_text: Callable[[str], Any]
+
+
+def _whole_number(minimum: int, maximum: int, unit: str, multiple_of: int = 1) -> ValueKind:
+    def from_toml(value: object) -> int:
+        if type(value) is not int or not minimum <= value <= maximum or value % multiple_of:
+            raise ValueError(value)
+        return value
+
+    allowed = f"a whole number from {minimum:,} to {maximum:,}{unit}"
+    return ValueKind(allowed, "N", from_toml, lambda text: from_toml(int(text)))
+
+
+def _text(pattern: str, metavar: str, allowed: str) -> ValueKind:
+    def from_toml(value: object) -> str:
+        if not isinstance(value, str) or re.fullmatch(pattern, value) is None:
+            raise ValueError(value)
+        return value
+
+    return ValueKind(allowed, metavar, from_toml, from_toml)
+
+
+def _one_of(words: Sequence[str], metavar: str) -> ValueKind:
+    def read(value: object) -> str:
+        if not isinstance(value, str):
+            raise ValueError(value)
+        return text_files.keyword(value, words)
+
+    return ValueKind(f"{', '.join(words[:-1])} or {words[-1]}", metavar, read, read)
+
+
+def _read_address(value: object) -> str:
+    if not isinstance(value, str):
+        raise ValueError(value)
+    parse_address(value.strip())
+    return value.strip()
+
+
+def read_directory(value: object) -> Path:
+    """Returns an absolute path. Raises ValueError."""
+    if not isinstance(value, str) or not value or "\0" in value:
+        raise ValueError(value)
+    try:
+        return Path(value).expanduser().absolute()
+    except RuntimeError:
+        raise ValueError(f"{value}: there is no such user") from None
+
+
+def _read_socket(value: object) -> Path:
+    path = read_directory(value)
+    if len(os.fsencode(path)) > SOCKET_PATH_BYTES_MAX:
+        raise ValueError(value)
+    return path
+
+
+def _read_retention(value: object) -> Retention:
+    if not isinstance(value, str):
+        raise ValueError(value)
+    return Retention.parse(value)
+
+
+def _read_command(value: object) -> str:
+    if not isinstance(value, str) or not shlex.split(value):
+        raise ValueError(value)
+    return value
+
+
+def _read_file_path(value: object) -> Path:
+    path = read_directory(value)
+    if not path.is_file():
+        raise ConfigError(f"is {str(path)!r}, and there is no such file")
+    return path
+
+
+def _read_invitation(value: object) -> Invitation:
+    if not isinstance(value, str):
+        raise ValueError(value)
+    return Invitation.decode(value)
+
+
+def _read_boolean(value: object) -> bool:
+    if not isinstance(value, bool):
+        raise ValueError(value)
+    return value
+
+
+def _read_ratio(value: object) -> float:
+    if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value <= 1:
+        raise ValueError(value)
+    return float(value)
+
+
+def _read_members(value: object) -> dict[int, MemberAddresses]:
+    if not isinstance(value, list) or not all(isinstance(table, dict) for table in value):
+        raise ValueError(value)
+    members: dict[int, MemberAddresses] = {}
+    for table in value:
+        for key in table:
+            if key not in _MEMBER_KEYS:
+                raise ConfigError(f"a member has the unknown key {key!r}{did_you_mean(key, _MEMBER_KEYS)}")
+        fields: dict[str, Any] = {}
+        for key, kind in _MEMBER_KEYS.items():
+            if key not in table:
+                raise ConfigError(f"a member has no {key}; each needs {', '.join(_MEMBER_KEYS)}")
+            try:
+                fields[key] = kind.from_toml(table[key])
+            except ValueError:
+                raise ConfigError(f"{key} of a member is {table[key]!r}; it must be {kind.allowed}") from None
+        node_id = fields.pop("id")
+        if node_id in members:
+            raise ConfigError(f"node {node_id} is listed twice; an id belongs to one node for ever")
+        members[node_id] = MemberAddresses(**fields)
+    return members
+
+
+def _read_members_text(text: str) -> dict[int, MemberAddresses]:
+    tables: list[dict[str, object]] = []
+    for word in text.split():
+        match = re.fullmatch(r"([0-9]+)=([^,=]+),([^,=]+),?", word)
+        if match is None:
+            raise ValueError(text)
+        tables.append({"id": int(match[1]), "client_address": match[2], "peer_address": match[3]})
+    return _read_members(tables)
+
+
+_NODE_ID = _whole_number(1, _NODE_ID_MAX, "")
+_ADDRESS = ValueKind(
+    "host:port, or [IPv6]:port, with a port from 1 to 65,535", "HOST:PORT", _read_address, _read_address
+)
+_DIRECTORY = ValueKind(
+    "the path of a directory, with ~user only for users there are",
+    "DIRECTORY",
+    read_directory,
+    read_directory,
+)
+_MILLISECONDS = " (milliseconds)"
+_BYTES = " (bytes)"
+
+_PEM_FILE = ValueKind("the path of a PEM file", "FILE", _read_file_path, _read_file_path)
+
+_MEMBER_KEYS = {"id": _NODE_ID, "client_address": _ADDRESS, "peer_address": _ADDRESS}
+
+KEYS: Mapping[str, ValueKind] = {
+    "node_id": _NODE_ID,
+    "cluster_name": _text(
+        r"[A-Za-z0-9._-]{1,64}", "NAME", "1 to 64 letters, digits, dots, underscores and hyphens"
+    ),
+    "data_dir": _DIRECTORY,
+    "client_address": _ADDRESS,
+    "peer_address": _ADDRESS,
+    "initial_members": ValueKind(
+        "tables [[initial_members]] with id, client_address and peer_address (as a flag or variable: "
+        "ID=CLIENT_ADDRESS,PEER_ADDRESS)",
+        "ID=CLIENT,PEER",
+        _read_members,
+        _read_members_text,
+    ),
+    "join": ValueKind(
+        "what `kvctl member add` has printed, whole", "INVITATION", _read_invitation, _read_invitation
+    ),
+    "election_timeout_ms": _whole_number(50, 60_000, _MILLISECONDS),
+    "heartbeat_interval_ms": _whole_number(10, 30_000, _MILLISECONDS),
+    "thrift_ms": _whole_number(0, 100, _MILLISECONDS),
+    "flush_interval_ms": _whole_number(100, 600_000, _MILLISECONDS),
+    "segment_bytes": _whole_number(64 << 10, 1 << 30, _BYTES + ", a multiple of 4096", multiple_of=4_096),
+    "erasure_delay_ms": _whole_number(0, 1 << 40, _MILLISECONDS),
+    "log_retained_bytes": _whole_number(0, 1 << 50, _BYTES),
+    "client_connections_max": _whole_number(1, 1_000_000, ""),
+    "disk_reserve_bytes": _whole_number(0, 1 << 50, _BYTES),
+    "state_quota_bytes": _whole_number(0, 1 << 50, _BYTES),
+    "memory_bytes_max": _whole_number(32 << 20, 1 << 40, _BYTES),
+    "history_revisions_max": _whole_number(1, 1 << 40, ""),
+    "history_bytes_max": _whole_number(0, 1 << 50, _BYTES),
+    "history_age_ms_max": _whole_number(0, 1 << 50, _MILLISECONDS),
+    "local_socket": ValueKind(
+        f"the path of a socket, at most {SOCKET_PATH_BYTES_MAX} bytes", "PATH", _read_socket, _read_socket
+    ),
+    "backup_directory": _DIRECTORY,
+    "backup_interval_ms": _whole_number(5_000, LEASE_TTL_MS_MAX, _MILLISECONDS),
+    "backup_keep": ValueKind(
+        'how many are kept, such as "last=7,daily=7,weekly=5"', "COUNTS", _read_retention, _read_retention
+    ),
+    "backup_key_file": ValueKind("the path of a file", "FILE", _read_file_path, _read_file_path),
+    "backup_command": ValueKind("a command", "COMMAND", _read_command, _read_command),
+    "ops_address": _ADDRESS,
+    "slow_call_ms": _whole_number(1, 3_600_000, _MILLISECONDS),
+    "tracing_endpoint": _text(r"https?://[^\s/]+(/\S*)?", "URL", "an http or https URL"),
+    "tracing_ratio": ValueKind(
+        "a number from 0 to 1", "RATIO", _read_ratio, lambda text: _read_ratio(float(text))
+    ),
+    "log_level": _one_of(get_args(LogLevel), "LEVEL"),
+    "log_format": _one_of(get_args(LogFormat), "FORMAT"),
+    "tls_cert_file": _PEM_FILE,
+    "tls_key_file": _PEM_FILE,
+    "tls_client_ca_file": _PEM_FILE,
+    "peer_tls_cert_file": _PEM_FILE,
+    "peer_tls_key_file": _PEM_FILE,
+    "peer_tls_ca_file": _PEM_FILE,
+    "insecure": ValueKind("true or false", "BOOLEAN", _read_boolean, text_files.boolean),
+}
+"""Every key, and how its value is read."""
+
+FORMER_KEYS: Mapping[str, str] = {"members": "initial_members"}
+"""Names from earlier releases and their current names. Files and environment variables accept both."""
+
+
+def did_you_mean(key: str, known: Mapping[str, object]) -> str:
+    """Returns a hint at the known key that is most like a wrong one, if one is."""
+    close = get_close_matches(key, known, n=1)
+    return f" (did you mean {close[0]}?)" if close else ""

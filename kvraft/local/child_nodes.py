@@ -1,0 +1,158 @@
+"""Nodes as child processes, and a gateway before them: what `kvraft serve` and `kvraft gateway` are. They
+know nothing of their parent's settings, and end with it, by whatever end."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from types import TracebackType
+from typing import IO
+from weakref import WeakSet
+
+from kvraft.api.addresses import MemberAddresses
+from kvraft.local.ports import free_ports
+from kvraft.tls.files import TlsFiles
+
+_PROXIES = {"http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "no_proxy", "no_grpc_proxy"}
+
+_children: WeakSet[subprocess.Popen[bytes]] = WeakSet()
+
+
+def _let_go_of_pipes() -> None:
+    """Closes the pipes of children in what is forked from this process, which lives on without it."""
+    for child in list(_children):
+        if child.stdin is not None:
+            child.stdin.close()
+            child.stdin = None
+
+
+if hasattr(os, "register_at_fork"):  # not on Windows, where pytest still imports this module
+    os.register_at_fork(after_in_child=_let_go_of_pipes)
+
+
+def loopback_members(nodes: int, base_port: int | None = None) -> dict[int, MemberAddresses]:
+    """Members on 127.0.0.1: two ports each from `base_port` on, or free ones."""
+    ports = free_ports(2 * nodes) if base_port is None else range(base_port, base_port + 2 * nodes)
+    return {
+        number + 1: MemberAddresses(f"127.0.0.1:{ports[2 * number]}", f"127.0.0.1:{ports[2 * number + 1]}")
+        for number in range(nodes)
+    }
+
+
+def serve_command(
+    *, node_id: int, cluster_name: str, data_directory: Path, members: Mapping[int, MemberAddresses]
+) -> list[str]:
+    """Returns the command line of one node as a child process."""
+    return [
+        sys.executable,
+        "-m",
+        "kvraft",
+        "serve",
+        f"--node-id={node_id}",
+        f"--cluster-name={cluster_name}",
+        f"--data-dir={data_directory}",
+        *(f"--initial-member={each}={m.client_address},{m.peer_address}" for each, m in members.items()),
+    ]
+
+
+def environment() -> dict[str, str]:
+    """Returns this process's environment, without what would configure a node or lead its connections
+    elsewhere."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("KVRAFT_") and name.lower() not in _PROXIES
+    }
+
+
+def start_node(
+    *,
+    node_id: int,
+    cluster_name: str,
+    directory: Path,
+    members: Mapping[int, MemberAddresses],
+    flags: Iterable[str] = (),
+) -> subprocess.Popen[bytes]:
+    """Starts a node with its data in `directory`/node*i* and its log appended to `directory`/node*i*.log.
+
+    It stops when this process is gone, and with it the pipe that is the node's stdin.
+    """
+    command = serve_command(
+        node_id=node_id,
+        cluster_name=cluster_name,
+        data_directory=directory / f"node{node_id}",
+        members=members,
+    )
+    with log_path(directory, node_id).open("ab") as log:
+        return _start([*command, "--stop-at-eof", *flags], log, environment())
+
+
+def start_gateway(
+    *,
+    directory: Path,
+    members: Mapping[int, MemberAddresses],
+    address: str,
+    tls: TlsFiles | None,
+    origins: Iterable[str] = (),
+) -> subprocess.Popen[bytes]:
+    """Starts a gateway that serves HTTP at `address`, with its log appended to `directory`/gateway.log, and
+    stops as nodes do. `tls`: what it shows to them."""
+    files = {} if tls is None else {"ca": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file}
+    command = [
+        *(sys.executable, "-m", "kvraft", "gateway", "--stop-at-eof", f"--listen={address}"),
+        f"--endpoints={','.join(member.client_address for member in members.values())}",
+        *(f"--{name}-file={path}" for name, path in files.items()),
+        *(f"--allow-origin={origin}" for origin in origins),
+    ]
+    with gateway_log_path(directory).open("ab") as log:
+        return _start(command, log, environment())
+
+
+def gateway_log_path(directory: Path) -> Path:
+    """Returns where a gateway that was started here logs to."""
+    return directory / "gateway.log"
+
+
+def _start(
+    command: list[str], output: IO[bytes] | int, env: dict[str, str] | None = None
+) -> subprocess.Popen[bytes]:
+    """Returns a child whose stdin ends when this process does. It has a session of its own: Ctrl-C in the
+    terminal is for this process, which then stops its children."""
+    child = subprocess.Popen(  # noqa: S603 - our own command line
+        command, stdin=subprocess.PIPE, stdout=output, stderr=output, env=env, start_new_session=True
+    )
+    _children.add(child)
+    return child
+
+
+def log_path(directory: Path, node_id: int) -> Path:
+    """Returns where a node that was started here logs to."""
+    return directory / f"node{node_id}.log"
+
+
+class TemporaryDirectory:
+    """A directory for nodes that is gone when it is left, and also when this process is killed meanwhile."""
+
+    def __init__(self, prefix: str) -> None:
+        from kvraft.local import reaper
+
+        self._farewell = reaper.FAREWELL
+        self.path = Path(tempfile.mkdtemp(prefix=prefix))
+        command = [sys.executable, "-I", "-S", reaper.__file__, str(self.path)]
+        self._reaper = _start(command, subprocess.DEVNULL)
+
+    def close(self) -> None:
+        """Deletes it. Its nodes have ended."""
+        self._reaper.communicate(self._farewell)
+
+    def __enter__(self) -> Path:
+        return self.path
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()

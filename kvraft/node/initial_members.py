@@ -1,0 +1,51 @@
+"""The members that a cluster begins with, and where each is reached."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+
+from kvraft.api.addresses import MemberAddresses
+from kvraft.api.limits import NUMBER_MAX
+from kvraft.raft.configuration import Configuration, Member, NodeId
+
+
+class AddressBook:
+    """Where each member is reached: as the cluster knows it, unless this node's file was changed since.
+
+    A file lists the first members, with the addresses that the cluster began with. Where it says something
+    else today, somebody has moved that node, perhaps all of them at once, so that the cluster could not be
+    told."""
+
+    def __init__(self, founders: Configuration, file: Mapping[int, MemberAddresses]) -> None:
+        self.moved = {
+            node_id: addresses
+            for node_id, addresses in file.items()
+            if (founder := founders.member(NodeId(node_id))) is not None
+            and addresses != MemberAddresses(founder.client_address, founder.peer_address)
+        }
+        """Who is elsewhere than the cluster knows, by node id."""
+
+    def addresses_of(self, member: Member) -> MemberAddresses:
+        """Returns where a member is reached."""
+        known = MemberAddresses(member.client_address, member.peer_address)
+        return self.moved.get(member.node_id, known)
+
+
+def first_members(addresses: Mapping[int, MemberAddresses]) -> Configuration:
+    """Returns the configuration that a cluster begins with: all of them vote."""
+    members = tuple(
+        Member(
+            node_id=NodeId(node_id),
+            is_voter=True,
+            client_address=each.client_address,
+            peer_address=each.peer_address,
+        )
+        for node_id, each in sorted(addresses.items())
+    )
+    return Configuration(members, members[-1].node_id if members else NodeId(0))
+
+
+def new_incarnation() -> int:
+    """Returns what tells the data of a node from all that it had before: not 0."""
+    return secrets.randbelow(NUMBER_MAX) + 1

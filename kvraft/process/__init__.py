@@ -1,0 +1,13 @@
+"""Operating-system setup of a server process.
+
+Modules:
+
+    signals      shutdown and reload signals
+    logs         structured log configuration
+    log_output   the thread that writes log lines
+    heap         garbage collection, and returning free memory
+    descriptors  limits on open files and core dumps
+    supervisor   systemd notifications
+    exit_codes   process exit codes
+    usage        command-line errors
+"""

@@ -1,0 +1,18 @@
+"""The common base of the gateway, the etcd proxy and the console.
+
+Modules:
+
+    backend      finds the caller for a token; start here
+    callers      calls the cluster with one caller's token
+    pool         connections to the nodes, shared by all callers
+    routing      chooses the node for a stream
+    batch_calls  batches the calls that a Pipeline cannot carry
+    cache        serves stale reads from memory
+    changes      follows changes of keys
+    policy       method and rate limits per token
+    budget       the memory budget for request bodies
+    parsing      bounds on the cost of parsing and decompression
+    problems     error mapping for every route
+    web          shared command-line flags
+    web_server   the HTTP server
+"""

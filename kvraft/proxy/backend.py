@@ -1,0 +1,129 @@
+"""The cluster behind the gateway: finds the caller for a token. The nodes authenticate every call."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections import OrderedDict
+from collections.abc import Sequence
+from functools import partial
+from weakref import WeakValueDictionary
+
+from kvraft.api.addresses import is_loopback
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import Unauthenticated
+from kvraft.client.wire.endpoint import is_local
+from kvraft.client.wire.token import Headers
+from kvraft.proxy.cache import Cache, Totals
+from kvraft.proxy.callers import Caller, Service, method_of
+from kvraft.proxy.policy import Policy
+from kvraft.proxy.pool import headers_for
+from kvraft.proxy.routing import KnownLeader, Nodes, find_serving
+from kvraft.tls.files import TlsFiles
+
+__all__ = ["Backend", "Caller", "KnownLeader", "method_of"]
+
+CALLERS_MAX = 1_000
+"""Idle services that are kept, and as many idle end users. The least recently used one is evicted."""
+
+
+class Backend:
+    """All callers of one gateway."""
+
+    def __init__(
+        self,
+        endpoints: str,
+        tls: TlsFiles | None,
+        timeout_s: float,
+        policy: Policy | None = None,
+        cached: Sequence[bytes] = (),
+        *,
+        insecure: bool = False,
+    ) -> None:
+        """`cached`: prefixes of keys that are kept in memory. `insecure`: forward tokens to other machines
+        without TLS. Raises ValueError, TlsError."""
+        self._nodes = Nodes(endpoints, tls, timeout_s)
+        self.timeout_s = timeout_s
+        are_local = all(is_local(each) or is_loopback(each) for each in self._nodes.calls.addresses)
+        self._forwards_tokens = tls is not None or are_local or insecure
+        self.policy = policy or Policy()
+        self.cached = Totals()
+        self._cache = partial(Cache, prefixes=cached, totals=self.cached)
+        self._services = OrderedDict({"": self._new_service("")})
+        self._end_users = WeakValueDictionary[bytes, Caller]()
+        """By token hash: those with a call or stream in flight, and the recent ones."""
+        self._recent = OrderedDict[Caller, None]()
+        """Keeps the rate limits of end users between their calls."""
+
+    async def caller(self, token: str, method: str = "") -> Caller:
+        """Returns whoever shows this token; an empty one: nobody in particular. `method`: what they ask
+        for. Raises Unauthenticated, and what `Allowance` raises."""
+        caller: Caller | None = self._services.get(token)
+        if caller is not None:
+            self._services.move_to_end(token)
+        elif token.count(".") == 2:  # a JWT
+            caller = self._end_user(token)
+        else:
+            caller = await self._add_service(token)
+        caller.allowance.take(method)
+        return caller
+
+    def headers(self, token: str, client_id: str = "") -> Headers:
+        """Returns the metadata that authenticates a call. Raises Unauthenticated."""
+        if token and not self._forwards_tokens:
+            detail = (
+                "the gateway forwards tokens over encrypted links only: start it with --ca-file or --insecure"
+            )
+            raise Unauthenticated(detail, reason=Reason.CREDENTIALS_INVALID.name)
+        try:
+            return headers_for(token, client_id)
+        except ValueError as error:
+            raise Unauthenticated(str(error), reason=Reason.CREDENTIALS_INVALID.name) from None
+
+    def _end_user(self, token: str) -> Caller:
+        key = hashlib.sha256(token.encode(errors="replace")).digest()
+        caller = self._end_users.get(key)
+        if caller is None:
+            caller = self._end_users[key] = Caller(self._nodes, self.headers(token), self.policy.allowance())
+        self._recent[caller] = None
+        self._recent.move_to_end(caller)
+        if len(self._recent) > CALLERS_MAX:
+            self._recent.popitem(last=False)
+        return caller
+
+    async def _add_service(self, token: str) -> Service:
+        service = self._new_service(token)
+        idle = self._longest_idle() if len(self._services) > CALLERS_MAX else None
+        self._services[token] = service
+        if idle is not None:
+            with service.busy():
+                # The request may be cancelled in the meantime.
+                await asyncio.shield(self._services.pop(idle).close())
+        return service
+
+    def follow(self, policy: Policy) -> None:
+        """Holds every request to another policy from now on."""
+        self.policy = policy
+        for caller in (*self._services.values(), *self._end_users.values()):
+            caller.allowance = policy.allowance()
+
+    @property
+    def callers(self) -> int:
+        """The number of tokens for which state is kept."""
+        return len(self._services) + len(self._end_users)
+
+    async def is_connected(self) -> bool:
+        """Returns whether a node answers."""
+        return await find_serving(self._nodes.current)
+
+    def _new_service(self, token: str) -> Service:
+        return Service(self._nodes, self.headers(token), self.policy.allowance(), self._cache)
+
+    def _longest_idle(self) -> str | None:
+        return next((token for token, each in self._services.items() if token and not each.under_way), None)
+
+    async def close(self) -> None:
+        """Ends all connections."""
+        for service in list(self._services.values()):
+            await service.close()
+        await self._nodes.close()

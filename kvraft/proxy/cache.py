@@ -1,0 +1,168 @@
+"""Keys that are read often and change seldom, in the memory of the gateway: `--cache config/`.
+
+It answers reads that take old values: CONSISTENCY_STALE, and CONSISTENCY_AT_LEAST up to the revision that is
+here. Each caller has a copy of their own, read and watched with their own token, so it is still the nodes
+that say who may see what, and that end the watch of whoever may no more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import aclosing
+from dataclasses import asdict
+
+import structlog
+
+from kvraft.api.limits import KEY_BYTES_MAX
+from kvraft.client.consistency import AtLeast
+from kvraft.client.errors import KvraftError
+from kvraft.client.kv.keys import KeyRange
+from kvraft.client.kv.range_stream import RangeStream
+from kvraft.client.kv.watch import EventKind, Watch
+from kvraft.client.results import KeyValue
+from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.method import Method
+from kvraft.v1 import common_pb2, kv_pb2
+
+BYTES_MAX = 256 << 20
+"""Of the copies of all callers. Who comes too late for it has none."""
+ROW_OVERHEAD_BYTES = 300
+RETRY_S = 5.0
+"""After a failure; until then the cluster is asked."""
+
+_RANGE = Method("/kvraft.v1.KvService/Range", kv_pb2.RangeResponse.FromString)
+_OLD_IS_GOOD = (common_pb2.CONSISTENCY_STALE, common_pb2.CONSISTENCY_AT_LEAST)
+
+_log = structlog.get_logger(__name__)
+
+
+class Totals:
+    """What all copies of a gateway have in common."""
+
+    def __init__(self) -> None:
+        self.reads: Counter[str] = Counter()
+        """That could be answered from memory, by whether they were: `hit`, `miss`."""
+        self.size_bytes = 0
+
+
+class Cache:
+    """What one caller sees under some prefixes."""
+
+    def __init__(self, failover: Failover, prefixes: Sequence[bytes], totals: Totals) -> None:
+        self._copies = [_Copy(prefix, failover, totals) for prefix in prefixes]
+        self._reads = totals.reads
+
+    def answer(self, request: kv_pb2.GetRequest) -> kv_pb2.GetResponse | None:
+        """Returns the answer to a read; None: it is the cluster's to give."""
+        if request.consistency not in _OLD_IS_GOOD or _is_refused(request):
+            return None
+        copy = next((each for each in self._copies if request.key.startswith(each.prefix)), None)
+        if copy is None:
+            return None
+        copy.want()
+        header = copy.header
+        if header is None or header.revision < request.min_revision:
+            self._reads["miss"] += 1
+            return None
+        self._reads["hit"] += 1
+        return kv_pb2.GetResponse(header=header, kv=copy.rows.get(request.key))
+
+    async def close(self) -> None:
+        """Lets go of everything."""
+        for copy in self._copies:
+            await copy.close()
+
+
+class _Copy:
+    """The keys under one prefix."""
+
+    def __init__(self, prefix: bytes, failover: Failover, totals: Totals) -> None:
+        self.prefix = prefix
+        self.rows: dict[bytes, kv_pb2.KeyValue] = {}
+        self.header: common_pb2.ResponseHeader | None = None
+        """With the revision up to which they are true; None: there is no copy."""
+        self._failover = failover
+        self._totals = totals
+        self._size_bytes = 0
+        self._task: asyncio.Task[None] | None = None
+
+    def want(self) -> None:
+        """Begins the copy, unless there is one, or it has just failed."""
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._keep())
+
+    async def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait((self._task,))
+
+    async def _keep(self) -> None:
+        """Keeps the copy as long as it can be followed. The next read after a rest begins it anew."""
+        try:
+            await self._follow(await self._read())
+        except (KvraftError, _FullError) as error:
+            _log.info("nothing is cached for a while", prefix=repr(self.prefix), problem=str(error))
+        finally:
+            self.header = None
+            self.rows.clear()
+            self._totals.size_bytes -= self._size_bytes
+            self._size_bytes = 0
+        await asyncio.sleep(RETRY_S)
+
+    async def _read(self) -> common_pb2.ResponseHeader:
+        """Reads all keys; what it returns has a revision that they hold at least."""
+        keys = KeyRange.prefix(self.prefix)
+        first: kv_pb2.RangeResponse = await self._failover.call(
+            _RANGE, kv_pb2.RangeRequest(range=keys.to_message(), page_size=1, keys_only=True)
+        )
+        at_least = AtLeast(first.header.revision)
+        stream = RangeStream(
+            self._failover, keys=keys, limit=0, reverse=False, keys_only=False, consistency=at_least
+        )
+        async for row in stream:
+            self._put(row)
+        return first.header
+
+    async def _follow(self, header: common_pb2.ResponseHeader) -> None:
+        """Follows the changes since then, for as long as it can."""
+        keys, start = KeyRange.prefix(self.prefix), header.revision + 1
+        watch = Watch(self._failover, keys=keys, start_revision=start, previous=False, exclude=())
+        self.header = header
+        async with aclosing(watch.batches()) as batches:
+            async for batch in batches:
+                for event in batch.events:
+                    known = self.rows.get(event.kv.key)
+                    if known is not None and known.mod_revision >= event.revision:
+                        continue  # it was read later than it is told
+                    if event.kind is EventKind.PUT:
+                        self._put(event.kv)
+                    elif known is not None:
+                        self._count(-_size_of(self.rows.pop(event.kv.key)))
+                header.revision = batch.revision
+
+    def _put(self, row: KeyValue) -> None:
+        before = self.rows.get(row.key)
+        self.rows[row.key] = now = kv_pb2.KeyValue(**asdict(row))
+        self._count(_size_of(now) - (0 if before is None else _size_of(before)))
+
+    def _count(self, size_bytes: int) -> None:
+        self._size_bytes += size_bytes
+        self._totals.size_bytes += size_bytes
+        if self._totals.size_bytes > BYTES_MAX:
+            raise _FullError(f"all copies together have {BYTES_MAX:,} bytes, which is the most")
+
+
+class _FullError(Exception):
+    """There is no room for a copy."""
+
+
+def _is_refused(request: kv_pb2.GetRequest) -> bool:
+    """Returns whether nodes refuse a read that takes old values, and are to say why."""
+    is_stale = request.consistency == common_pb2.CONSISTENCY_STALE
+    return not 0 < len(request.key) <= KEY_BYTES_MAX or (is_stale and request.min_revision > 0)
+
+
+def _size_of(row: kv_pb2.KeyValue) -> int:
+    return ROW_OVERHEAD_BYTES + len(row.key) + len(row.value)

@@ -1,0 +1,292 @@
+"""Calls the cluster with one caller's token.
+
+Services are few and busy: each has a pipeline, batches its other calls (`batch_calls`) and may have a cache.
+End users are many and mostly idle: they make plain unary calls and hold nothing between them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
+from typing import Any
+
+import grpc.aio
+from google.protobuf import message_factory
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message import Message
+
+from kvraft.api.limits import REQUEST_BYTES_MAX
+from kvraft.api.operations import carried, operations
+from kvraft.client.errors import Unavailable
+from kvraft.client.results import Header
+from kvraft.client.wire.attempts import Attempts
+from kvraft.client.wire.endpoint import Endpoint
+from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.method import Method
+from kvraft.client.wire.pipeline import Pipeline
+from kvraft.client.wire.status import error_of_attempt
+from kvraft.client.wire.token import Headers
+from kvraft.proxy.batch_calls import BatchCalls
+from kvraft.proxy.cache import Cache
+from kvraft.proxy.policy import Allowance
+from kvraft.proxy.pool import PooledFailover
+from kvraft.proxy.routing import KnownLeader, Nodes, Way
+from kvraft.v1 import (
+    cluster_pb2,
+    common_pb2,
+    kv_pb2,
+    lease_pb2,
+    message_pb2,
+    pipeline_pb2,
+    session_pb2,
+    user_data_pb2,
+)
+
+STATUS_S = 1.0
+"""For the leader to tell its status."""
+TOGETHER_BYTES_MAX = REQUEST_BYTES_MAX - 64
+"""Of a write that travels with others: what it is wrapped in counts, too."""
+_WAIT_S_MAX = 3_600.0
+_WAIT_PRECISION_S = 0.1
+
+
+class Caller:
+    """The holder of one token."""
+
+    __slots__ = ("__weakref__", "_headers", "_nodes", "_streams", "allowance", "under_way")
+
+    def __init__(self, nodes: Nodes, headers: Headers, allowance: Allowance) -> None:
+        self._nodes = nodes
+        self._headers = headers
+        self._streams = 0
+        self.allowance = allowance
+        self.under_way = 0
+
+    @property
+    def failover(self) -> Failover:
+        """The endpoints, with this caller's credentials."""
+        return PooledFailover(self._nodes.calls, self._headers, self._nodes.current)
+
+    async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
+        """Makes a unary call. `timeout_s` replaces the gateway's timeout. Raises KvraftError."""
+        known: Method[Message] = method_of(method)
+        failover = self.failover if timeout_s is None else self.failover.with_timeout(timeout_s)
+        if _is_ephemeral(request):
+            return await Attempts(KnownLeader(self._nodes, self._headers), failover.pacing).call(
+                known, request
+            )
+        if isinstance(request, cluster_pb2.StatusRequest):
+            return await self._status(failover, method_of(method), request)
+        if isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait"):
+            return await _long_poll(failover, known, request, timeout_s)
+        has_key = bool(getattr(request, "request_id", None) and request.request_id.idempotency_key)
+        return await self._send(failover.attempts(repeatable=has_key or known.is_repeatable), known, request)
+
+    async def _send(self, attempts: Attempts, method: Method[Message], request: Message) -> Message:
+        return await attempts.call(method, request)
+
+    async def _status(
+        self,
+        failover: Failover,
+        method: Method[cluster_pb2.StatusResponse],
+        request: cluster_pb2.StatusRequest,
+    ) -> Message:
+        """Returns the status of the leader, if there is one: receivers, whom only it serves, see that they
+        are where they have to be."""
+        status = await failover.call(method, request)
+        if status.header.leader_id not in (0, status.header.member_id):
+            route = KnownLeader(self._nodes, self._headers)
+            with suppress(Unavailable, grpc.aio.AioRpcError):
+                leader = await route.find()
+                its_own: cluster_pb2.StatusResponse = await leader.unary(method, request, STATUS_S)
+                if its_own.header.leader_id == its_own.header.member_id:
+                    return its_own
+                route.leave(leader)
+        return status
+
+    @contextmanager
+    def busy(self) -> Iterator[None]:
+        """Keeps the connections while others come."""
+        self.under_way += 1
+        try:
+            yield
+        finally:
+            self.under_way -= 1
+
+    @contextmanager
+    def waiting(self) -> Iterator[Way]:
+        """Counts a stream against the policy and yields its routes. Raises ResourceExhausted."""
+        self.allowance.check_streams(self._streams)
+        self._streams += 1
+        self.under_way += 1
+        try:
+            yield Way(self._nodes, self._headers)
+        finally:
+            self._streams -= 1
+            self.under_way -= 1
+
+    async def stream(self, method: MethodDescriptor, request: Message) -> AsyncIterator[Message]:
+        """Yields the parts of a long answer. Raises KvraftError."""
+        endpoint, known = await Way(self._nodes, self._headers).node.find(), method_of(method)
+        call = endpoint.stream(known, request)
+        try:
+            with self.busy():
+                async for part in call:
+                    yield part
+        except grpc.aio.AioRpcError as status:
+            raise error_of_attempt(status, known, endpoint.address) from None
+        finally:
+            call.cancel()
+
+
+class Service(Caller):
+    """A principal, or all callers without a token. Its writes carry request IDs, so the gateway can retry
+    them and the cluster applies them once."""
+
+    __slots__ = ("_batch_calls", "_cache", "_failover", "_leader", "_pipeline")
+
+    def __init__(
+        self, nodes: Nodes, headers: Headers, allowance: Allowance, cached: Callable[[Failover], Cache]
+    ) -> None:
+        super().__init__(nodes, headers, allowance)
+        self._failover = failover = PooledFailover(nodes.calls, headers)
+        self._cache = cached(failover)
+        self._leader = Leader(failover)
+        self._pipeline = Pipeline(failover, self._leader)
+        self._batch_calls: dict[Endpoint, BatchCalls] = {}
+
+    @property
+    def failover(self) -> Failover:
+        """The endpoints, with this caller's credentials."""
+        return self._failover
+
+    async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
+        """Asks for one thing, which may take `timeout_s`, if that is given. Raises KvraftError."""
+        self.under_way += 1  # as `busy`, which costs a tenth of a call
+        try:
+            if type(request) is kv_pb2.GetRequest:
+                if (cached := self._cache.answer(request)) is not None:
+                    return cached
+                if not request.min_revision:
+                    return await self._get(request, timeout_s)
+            place = _places().get(type(request))
+            if place is not None and _fits_pipeline(request):
+                return await self._write(method, place, request, timeout_s)
+            return await super().call(method, request, timeout_s)
+        finally:
+            self.under_way -= 1
+
+    async def _get(self, request: kv_pb2.GetRequest, timeout_s: float | None) -> Message:
+        header, result = await self._pipeline.read(request.key, request.consistency, timeout_s)
+        response = kv_pb2.GetResponse()
+        _tell(header, header.revision, response.header)
+        if result.HasField("kv"):
+            response.kv.CopyFrom(result.kv)
+        return response
+
+    async def _write(
+        self, method: MethodDescriptor, place: Sequence[str], request: Message, timeout_s: float | None
+    ) -> Message:
+        command: Any = pipeline_pb2.WriteCommand()
+        target = command
+        for name in place:
+            target = getattr(target, name)
+        target.CopyFrom(request)
+        header, result = await self._pipeline.write(command, method.name, timeout_s)
+        response: Any = result
+        for name in place:
+            response = getattr(response, name)
+        # What was sent before has the revision of the first time.
+        revision = response.header.revision or header.revision
+        _tell(header, revision, response.header)
+        if isinstance(response, lease_pb2.GrantLeaseResponse):
+            response.lease.create_revision = revision
+        return response  # type: ignore[no-any-return]
+
+    async def _send(self, attempts: Attempts, method: Method[Message], request: Message) -> Message:
+        if operations()[type(request)].resource:  # may be slow, and a call in a batch cannot be cancelled
+            return await attempts.call(method, request)
+        return await attempts.call(method, request, self._batch_calls_to)
+
+    def _batch_calls_to(self, endpoint: Endpoint) -> BatchCalls:
+        if endpoint not in self._batch_calls:
+            self._batch_calls[endpoint] = BatchCalls(endpoint)
+        return self._batch_calls[endpoint]
+
+    async def close(self) -> None:
+        """Ends what is under way."""
+        await self._cache.close()
+        await self._pipeline.close()
+        for batch_calls in list(self._batch_calls.values()):
+            await batch_calls.close()
+        await self._leader.close()
+        await self.failover.close()
+
+
+async def _long_poll(
+    failover: Failover,
+    method: Method[Message],
+    request: message_pb2.PullMessagesRequest,
+    deadline_s: float | None,
+) -> Message:
+    """Pulls messages. The wait adds to the gateway's timeout, but not to `deadline_s`, which a caller has
+    set. After a failover only the rest of the wait remains. Raises KvraftError."""
+    clock = asyncio.get_running_loop().time
+    # The node rejects a wait that is out of range.
+    wait_s = min(max(0.0, request.wait.seconds + request.wait.nanos / 1e9), _WAIT_S_MAX)
+    timeout_s = deadline_s or failover.timeout_s + wait_s
+    wait_ends_s, call_ends_s = clock() + wait_s, clock() + timeout_s
+    attempts = failover.with_timeout(timeout_s).attempts()
+    while True:
+        endpoint = await attempts.next()
+        left_s = max(0.0, wait_ends_s - clock())
+        if wait_s - left_s > _WAIT_PRECISION_S:
+            request.wait.FromMilliseconds(round(left_s * 1_000))
+        try:
+            return await endpoint.unary(
+                method, request, min(call_ends_s - clock(), left_s + failover.timeout_s / 2)
+            )
+        except grpc.aio.AioRpcError as status:
+            attempts.failed(error_of_attempt(status, method, endpoint.address))
+
+
+def _fits_pipeline(request: Any) -> bool:
+    """Returns whether a write can be one of a batch that has the gateway's number."""
+    return (
+        not request.HasField("request_id")
+        and not _is_ephemeral(request)
+        and type(request) is not session_pb2.RevokeSessionsRequest  # takes up to a second
+        and request.ByteSize() <= TOGETHER_BYTES_MAX
+    )
+
+
+def _is_ephemeral(request: Any) -> bool:
+    """Returns whether it is for those who listen now, and is written nowhere."""
+    return isinstance(request, message_pb2.SendMessageRequest) and request.ephemeral
+
+
+@cache
+def method_of(method: MethodDescriptor) -> Method[Any]:
+    """Returns an RPC as the client library calls it."""
+    response = message_factory.GetMessageClass(method.output_type)
+    return Method(f"/{method.containing_service.full_name}/{method.name}", response.FromString)
+
+
+@cache
+def _places() -> dict[type[Message], tuple[str, ...]]:
+    """Returns where a command of a pipeline has a request that can travel in one."""
+    places: dict[type[Message], tuple[str, ...]] = {}
+    for name, request in carried(pipeline_pb2.WriteCommand).items():
+        if request is not user_data_pb2.UserDataCommand:
+            places[request] = (name,)
+    for name, request in carried(user_data_pb2.UserDataCommand).items():
+        places[request] = ("user_data", name)
+    return places
+
+
+def _tell(header: Header, revision: int, told: common_pb2.ResponseHeader) -> None:
+    told.cluster_id, told.member_id, told.leader_id = header.cluster_id, header.member_id, header.leader_id
+    told.term, told.revision = header.term, revision

@@ -1,0 +1,105 @@
+"""What the callers of a gateway may ask it for, beside what the nodes let them: `--policy-file`, in TOML.
+
+    methods = ["SendMessage", "PullMessages", "AcknowledgeMessages"]   # all others are refused
+    requests_per_second = 50       # of one token
+    streams_max = 5                # of one token, at a time
+    request_bytes_max = 65_536
+
+What is left out is not limited by the gateway. Callers without a token count as one.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from dataclasses import dataclass, fields
+from pathlib import Path
+
+from kvraft.api import text_files
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import names_of_rpcs
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import PermissionDenied, ResourceExhausted
+from kvraft.wire.pace import Pace
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Policy:
+    """What the file says."""
+
+    methods: tuple[str, ...] | None = None
+    requests_per_second: int | None = None
+    streams_max: int | None = None
+    request_bytes_max: int | None = None
+
+    def bytes_max(self, usual: int) -> int:
+        """Returns how large a request may be, where without a policy it may have `usual` bytes."""
+        return usual if self.request_bytes_max is None else min(self.request_bytes_max, usual)
+
+    def allowance(self) -> Allowance:
+        """Returns what a caller may do who comes for the first time."""
+        return Allowance(self)
+
+
+class Allowance:
+    """What one caller may still do."""
+
+    __slots__ = ("_pace", "_policy", "is_restricted")
+
+    def __init__(self, policy: Policy) -> None:
+        self._policy = policy
+        self._pace = None if policy.requests_per_second is None else Pace(policy.requests_per_second)
+        self.is_restricted = policy.methods is not None or self._pace is not None
+        """Whether methods or the request rate are limited."""
+
+    def take(self, method: str) -> None:
+        """Lets a request in. Raises PermissionDenied, ResourceExhausted."""
+        if method and self.is_restricted:  # health and reflection have no name here
+            self.check_method(method)
+            self.count(1)
+
+    def check_method(self, method: str) -> None:
+        """Raises PermissionDenied unless the policy allows a method."""
+        allowed = self._policy.methods
+        # It would hide any calls behind one name, and gains nothing here, where calls are gathered anyway.
+        hides = method == "BatchCall" and self.is_restricted
+        if hides or (allowed is not None and method not in allowed):
+            raise PermissionDenied(f"this gateway does not serve {method}", reason=Reason.FORBIDDEN.name)
+
+    def count(self, requests: int) -> None:
+        """Charges requests to the rate limit. Raises ResourceExhausted."""
+        if self._pace is not None:
+            try:
+                self._pace.take(requests)
+            except RequestError as error:
+                raise _too_much(error.reason, "more requests a second than this gateway takes") from None
+
+    def check_streams(self, count: int) -> None:
+        """Lets in one more than `count` streams. Raises ResourceExhausted."""
+        if self._policy.streams_max is not None and count >= self._policy.streams_max:
+            raise _too_much(
+                Reason.OVERLOADED, f"{count} streams of the same caller are open, which is the most"
+            )
+
+
+def _too_much(reason: Reason, what: str) -> ResourceExhausted:
+    return ResourceExhausted(what, reason=reason.name, retry_after_s=reason.retry_after_ms / 1_000)
+
+
+def read_policy(path: Path) -> Policy:
+    """Returns what a file says. Raises ValueError, which names what is wrong."""
+    try:
+        found = tomllib.loads(text_files.read_text(path))
+    except (OSError, ValueError) as error:
+        raise ValueError(f"{path}: {error}") from None
+    if unknown := found.keys() - {field.name for field in fields(Policy)}:
+        raise ValueError(f"{path}: there is no {min(unknown)}")
+    methods = found.pop("methods", None)
+    if methods is not None:
+        if not isinstance(methods, list):
+            raise ValueError(f"{path}: methods is a list of names")
+        if strange := [each for each in methods if each not in names_of_rpcs().values()]:
+            raise ValueError(f"{path}: methods: the contract has no {strange[0]}")
+    for name, value in found.items():
+        if type(value) is not int or value < 1:
+            raise ValueError(f"{path}: {name} is a number from 1 on")
+    return Policy(methods=None if methods is None else tuple(methods), **found)

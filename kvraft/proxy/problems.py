@@ -1,0 +1,206 @@
+"""Error mapping for every route.
+
+`problem_of` turns any exception into what a caller may see: a reason (docs/errors.md), whether a write may
+have been applied, and a message without node addresses. REST, SSE and WebSocket send it as RFC 9457 JSON;
+`as_node` converts it for gRPC and Connect.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+
+import structlog
+
+from kvraft.api.copyable import Copyable
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Applied, Reason
+from kvraft.client.errors import (
+    AlreadyExists,
+    Compacted,
+    DeadlineExceeded,
+    FailedPrecondition,
+    InvalidArgument,
+    KvraftError,
+    LeaseExists,
+    LeaseNotFound,
+    NotFound,
+    OutcomeUnknown,
+    OutOfRange,
+    PermissionDenied,
+    RefusedError,
+    ResourceExhausted,
+    Unauthenticated,
+    Unavailable,
+)
+from kvraft.wire.pace import Pace
+from kvraft.wire.status import unexpected
+
+TYPE = "application/problem+json"
+HTTP_STATUSES = {
+    "INVALID_ARGUMENT": 400,
+    "FAILED_PRECONDITION": 400,
+    "OUT_OF_RANGE": 400,
+    "UNAUTHENTICATED": 401,
+    "PERMISSION_DENIED": 403,
+    "NOT_FOUND": 404,
+    "ALREADY_EXISTS": 409,
+    "ABORTED": 409,
+    "RESOURCE_EXHAUSTED": 429,
+    "UNIMPLEMENTED": 501,
+    "UNAVAILABLE": 503,
+    "DEADLINE_EXCEEDED": 504,
+}
+"""By gRPC code, as Connect defines them. All others are 500."""
+_STATUSES: Mapping[type[KvraftError], int] = {
+    InvalidArgument: 400,
+    Unauthenticated: 401,
+    PermissionDenied: 403,
+    NotFound: 404,
+    AlreadyExists: 409,
+    LeaseExists: 409,
+    LeaseNotFound: 404,
+    Compacted: 410,
+    OutOfRange: 400,
+    ResourceExhausted: 429,
+    Unavailable: 503,
+    DeadlineExceeded: 504,
+    OutcomeUnknown: 504,
+    FailedPrecondition: 409,
+    RefusedError: 409,
+}
+_OF_REASONS = {"IDEMPOTENCY_KEY_REUSED": 422, "NO_SPACE": 507, "MESSAGE_TOO_LARGE": 413, "UNIMPLEMENTED": 501}
+_FALLBACK_REASONS = {
+    400: Reason.INVALID_ARGUMENT,
+    429: Reason.OVERLOADED,
+    500: Reason.INTERNAL,
+    503: Reason.CONNECT_FAILED,
+    504: Reason.REVISION_NOT_REACHED,
+}
+"""By HTTP status, for errors whose reason is not in the table."""
+_CLUSTER_FAILURES = {
+    500: "the request failed with an internal error",
+    501: "the cluster does not support this method",
+    503: "the cluster is unavailable",
+    504: "the cluster's response did not arrive",
+    507: "the cluster is out of space",
+}
+"""By HTTP status. They replace messages that name nodes or quote transport errors."""
+_NOT_APPLIED = re.compile(r"; nothing was applied| It was not applied\.")
+_OUTCOMES = {"no": "nothing was applied", "unknown": "writes in flight may have been applied"}
+_ENDPOINT = re.compile(r"^(\w+) at .+? failed:")
+"""How the client library names the node in its messages."""
+_DETAIL_LENGTH_MAX = 600
+"""Parsers quote their input, and gRPC clients limit the size of trailers."""
+
+_log = structlog.get_logger(__name__)
+_log_pace = Pace(1)
+
+
+class Problem(Copyable):
+    """A request that is answered with a failure."""
+
+    def __init__(
+        self,
+        status: int,
+        reason: str,
+        detail: str,
+        *,
+        applied: Applied = "no",
+        headers: Mapping[str, str] | None = None,
+        fields: Mapping[str, str] | None = None,
+    ) -> None:
+        """`fields`: what is wrong with each field of the request."""
+        if len(detail) > _DETAIL_LENGTH_MAX:
+            detail = f"{detail[:_DETAIL_LENGTH_MAX]}..."
+        super().__init__(detail)
+        self.status = status
+        self.reason = reason
+        self.applied: Applied = applied
+        self.fields = dict(fields or {})
+        self.headers = {
+            **({"Retry-After": "1"} if status == 503 else {}),
+            **({"WWW-Authenticate": "Bearer"} if status == 401 else {}),
+            **(headers or {}),
+        }
+
+    @property
+    def body(self) -> bytes:
+        """JSON."""
+        members = {
+            "type": f"urn:kvraft:error:{self.reason}",
+            "title": self.reason.replace("_", " ").capitalize(),
+            "status": self.status,
+            "detail": str(self),
+            "reason": self.reason,
+            "applied": self.applied,
+            **({"violations": self.fields} if self.fields else {}),
+        }
+        return json.dumps(members, ensure_ascii=False).encode()
+
+
+def problem_of(error: Exception, *, in_flight: bool = False) -> Problem:
+    """Returns the public form of an error, and logs an unexpected one.
+
+    `in_flight`: the error ends a stream with unanswered writes, so it cannot say that nothing was applied.
+    """
+    if isinstance(error, Problem):
+        problem = error
+    elif isinstance(error, KvraftError):
+        problem = _of_client_error(error)
+    else:
+        problem = _of_own_error(error if isinstance(error, RequestError) else unexpected(error, "gateway"))
+    if in_flight and problem.applied == "no":
+        detail = f"{_NOT_APPLIED.sub('', str(problem)).rstrip('.')}; {_OUTCOMES['unknown']}"
+        return Problem(problem.status, problem.reason, detail, applied="unknown", fields=problem.fields)
+    return problem
+
+
+def as_node(error: Exception, *, in_flight: bool = False) -> RequestError:
+    """Returns `problem_of(error)` as a node would report it."""
+    problem = problem_of(error)
+    reason = Reason.__members__.get(problem.reason) or _FALLBACK_REASONS.get(problem.status)
+    if reason is None or (reason.applied, problem.applied) == ("no", "unknown"):
+        reason = Reason.OUTCOME_UNKNOWN  # an attempt before the last may have been applied
+    if in_flight and reason is Reason.UNIMPLEMENTED:
+        reason = Reason.INVALID_ARGUMENT  # clients take UNIMPLEMENTED to mean that nothing was read
+    problem = problem_of(problem, in_flight=in_flight)
+    metadata = {"oldest_revision": str(error.oldest_revision)} if isinstance(error, Compacted) else None
+    field = next(iter(problem.fields), None)
+    return RequestError(reason, str(problem), field=field, metadata=metadata, applied=problem.applied)
+
+
+def stopping() -> Problem:
+    """Returns the error of a gateway that is shutting down."""
+    return Problem(
+        503, "SHUTTING_DOWN", "the gateway is stopping; reconnect", headers={"Connection": "close"}
+    )
+
+
+def _of_client_error(error: KvraftError) -> Problem:
+    status = next((code for kind, code in _STATUSES.items() if isinstance(error, kind)), 500)
+    status = _OF_REASONS.get(error.reason, status)
+    if status in _CLUSTER_FAILURES:
+        detail = f"{_CLUSTER_FAILURES[status]} [{error.reason}]; {_OUTCOMES[error.applied]}"
+    else:
+        detail = _ENDPOINT.sub(r"\1 failed:", str(error))
+    if error.reason in (Reason.CONNECT_FAILED.name, Reason.UNIMPLEMENTED.name):
+        with suppress(RequestError):
+            _log_pace.take(10)  # one line in 10 s
+            _log.warning("cannot reach the cluster", error=str(error))
+    headers = _retry_after(error.retry_after_s if isinstance(error, ResourceExhausted) else None)
+    fields = {each.field: each.description for each in getattr(error, "violations", ())}
+    return Problem(status, error.reason, detail, applied=error.applied, headers=headers, fields=fields)
+
+
+def _of_own_error(error: RequestError) -> Problem:
+    reason = error.reason
+    status = _OF_REASONS.get(reason.name) or HTTP_STATUSES.get(reason.code, 500)
+    headers = _retry_after(reason.retry_after_ms / 1_000)
+    return Problem(status, reason.name, str(error), applied=error.applied, headers=headers)
+
+
+def _retry_after(seconds: float | None) -> dict[str, str]:
+    return {"Retry-After": str(max(1, round(seconds)))} if seconds else {}

@@ -1,0 +1,137 @@
+"""What `kvraft gateway`, `kvraft console` and `kvraft etcd` have in common, as all serve in front of a
+cluster: flags, and what they take."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar, get_args
+
+import click
+
+from kvraft.api.addresses import is_loopback, parse_address
+from kvraft.process.logs import LogFormat, LogLevel, configure_logs
+from kvraft.process.usage import refuse
+from kvraft.tls.files import TlsFiles
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+
+STOP_GRACE_S = 5
+"""How long answers that are under way may take once the process is to end."""
+
+_file = click.Path(exists=True, dir_okay=False, path_type=Path)
+_FLAGS = (
+    click.option(
+        "--endpoints", envvar="KVRAFT_ENDPOINTS", required=True, metavar="HOST:PORT,...", help="The nodes."
+    ),
+    click.option("--ca-file", type=_file, help="Authority of the nodes: links to them are encrypted."),
+    click.option("--cert-file", type=_file, help="Certificate that is shown to them."),
+    click.option("--key-file", type=_file, help="Its key."),
+    click.option("--tls-cert-file", type=_file, help="Certificate for callers: HTTPS alone is served."),
+    click.option("--tls-key-file", type=_file, help="Its key."),
+    click.option(
+        "--tls-client-ca-file", type=_file, help="Callers must show a certificate of this authority."
+    ),
+    click.option(
+        "--timeout",
+        "timeout_s",
+        type=click.FloatRange(0.1, 600),
+        default=5.0,
+        show_default=True,
+        help="Seconds for a call.",
+    ),
+    click.option(
+        "--connections-max", type=click.IntRange(1), default=12_000, show_default=True, help="At a time."
+    ),
+    click.option("--log-level", type=click.Choice(get_args(LogLevel), case_sensitive=False), default="info"),
+    click.option(
+        "--log-format", type=click.Choice(get_args(LogFormat), case_sensitive=False), default="text"
+    ),
+    click.option(
+        "--insecure",
+        is_flag=True,
+        help="Allow plaintext on other addresses than loopback; a gateway then also sends tokens to nodes "
+        "without TLS. Use it only behind a proxy or mesh that encrypts.",
+    ),
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WebSettings:
+    """What the flags say."""
+
+    endpoints: str
+    listen: str
+    ca_file: Path | None
+    """Authority of the nodes; None: links to them are plaintext."""
+    cert_file: Path | None
+    key_file: Path | None
+    tls_cert_file: Path | None
+    tls_key_file: Path | None
+    tls_client_ca_file: Path | None
+    timeout_s: float
+    connections_max: int
+    log_level: LogLevel
+    log_format: LogFormat
+    insecure: bool
+
+    @property
+    def tls(self) -> TlsFiles | None:
+        """Of the links to the nodes. Raises TlsError."""
+        if self.ca_file is None:
+            return None
+        return TlsFiles(ca_file=self.ca_file, cert_file=self.cert_file, key_file=self.key_file)
+
+    @property
+    def shown(self) -> TlsFiles:
+        """Of the links of callers; none of the files, if these are plaintext."""
+        return TlsFiles(
+            ca_file=self.tls_client_ca_file, cert_file=self.tls_cert_file, key_file=self.tls_key_file
+        )
+
+
+def web_flags(listen: str) -> Callable[[CommandT], CommandT]:
+    """Returns what gives these flags to a command, which serves at `listen` unless it is told otherwise."""
+
+    def decorate(command: CommandT) -> CommandT:
+        for flag in reversed(_FLAGS):
+            command = flag(command)
+        where = click.option(
+            "--listen", default=listen, show_default=True, metavar="HOST:PORT", help="Serve HTTP here."
+        )
+        return where(command)
+
+    return decorate
+
+
+def begin(settings: WebSettings) -> None:
+    """Logs as the flags say; ends the process if what they say is not safe."""
+    try:
+        parse_address(settings.listen)
+    except ValueError as error:
+        refuse(f"--listen: {error}")
+    if (settings.tls_cert_file is None) != (settings.tls_key_file is None):
+        refuse("--tls-cert-file and --tls-key-file belong together")
+    if settings.tls_cert_file is None and settings.tls_client_ca_file is not None:
+        refuse("--tls-client-ca-file needs --tls-cert-file and --tls-key-file")
+    if settings.tls_cert_file is None and not settings.insecure and not is_loopback(settings.listen):
+        refuse(
+            f"--listen {settings.listen} can be reached from other machines, and tokens would travel in "
+            "plaintext; give --tls-cert-file and --tls-key-file, or --insecure behind something that encrypts"
+        )
+    configure_logs(level=settings.log_level, log_format=settings.log_format)
+
+
+def is_foreign(request: Request, origins: Collection[str] = ()) -> bool:
+    """Returns whether the page of somebody else asks for more than to look: browsers let it. `origins`: whose
+    pages may."""
+    site, origin = request.headers.get("sec-fetch-site"), request.headers.get("origin")
+    if request.method in ("GET", "HEAD", "OPTIONS") or "*" in origins or origin in origins:
+        return False
+    if site is not None:
+        return site not in ("same-origin", "none")
+    return origin not in (None, f"{request.url.scheme}://{request.url.netloc}")

@@ -1,0 +1,12 @@
+"""Assembles a node process.
+
+Modules:
+
+    main               start-up and shutdown; start here
+    preflight          checks addresses and the limit on open files
+    identity           determines which member a data directory belongs to
+    tls                certificates of the client port and the peer port
+    scheduled_backups  periodic backups
+    ops                the HTTP endpoint for metrics, probes and debugging
+    tracing            OpenTelemetry spans
+"""

@@ -1,0 +1,71 @@
+"""Which member a data directory makes its node: said once, when it is new, and compared at every start."""
+
+from __future__ import annotations
+
+import structlog
+
+from kvraft.config.settings import ServerConfig
+from kvraft.node.initial_members import first_members, new_incarnation
+from kvraft.peers.founding import Founder
+from kvraft.peers.port import PeerPort
+from kvraft.raft.configuration import Configuration
+from kvraft.server.tls import NodeTls
+from kvraft.storage.data_directory import DataDirectory
+from kvraft.storage.errors import DataDirectoryError
+from kvraft.storage.interfaces import Identity
+from kvraft.storage.log import SegmentedLog
+
+logger = structlog.get_logger(__name__)
+
+
+async def new_identity(config: ServerConfig, tls: NodeTls, peer_port: PeerPort) -> Identity:
+    """Returns that of a node without data. It knows the members of a cluster that begins, for which it waits
+    until the others are there, and none of one that it joins."""
+    joined = None
+    if len(config.initial_members) > 1:
+        founder = Founder(
+            cluster_id=config.cluster_id,
+            cluster_name=config.cluster_name,
+            node_id=config.node_id,
+            peer_addresses={node_id: each.peer_address for node_id, each in config.initial_members.items()},
+            credentials=tls.to_peers,
+        )
+        joined = await founder.meet(peer_port)
+    return Identity(
+        cluster_id=config.cluster_id if joined is None else joined,
+        cluster_name=config.cluster_name,
+        node_id=config.node_id,
+        incarnation=new_incarnation(),
+        founders=first_members(config.initial_members) if joined is None else Configuration(),
+    )
+
+
+def create_log(directory: DataDirectory, identity: Identity, config: ServerConfig) -> None:
+    """Makes the log of a new node, which holds its identity."""
+    logger.info("new data directory", path=str(directory.path), cluster_id=f"{identity.cluster_id:016x}")
+    SegmentedLog.create(directory.log_directory, identity, segment_bytes=config.segment_bytes).close()
+
+
+def open_log(directory: DataDirectory, config: ServerConfig) -> SegmentedLog:
+    """Returns the log of this node. Raises DataDirectoryError if it is another's."""
+    log = SegmentedLog.open(directory.log_directory, segment_bytes=config.segment_bytes)
+    found = log.identity
+    is_other_cluster = config.join is not None and found.cluster_id != config.cluster_id
+    if is_other_cluster or (found.cluster_name, found.node_id) != (config.cluster_name, config.node_id):
+        log.close()
+        raise DataDirectoryError(
+            f"{directory.path} belongs to node {found.node_id} of cluster {found.cluster_name!r} "
+            f"({found.cluster_id:016x}), not to node {config.node_id} of cluster {config.cluster_name!r} "
+            f"({config.cluster_id:016x}); nothing was changed"
+        )
+    if (
+        config.initial_members
+        and found.founders.members
+        and sorted(config.initial_members) != sorted(found.founders.members)
+    ):
+        logger.warning(
+            "initial_members are not those that the cluster began with; they count only then, and `kvctl "
+            "member` changes who belongs to it",
+            cluster_began_with=sorted(found.founders.members),
+        )
+    return log

@@ -1,0 +1,479 @@
+"""A node as a process: opens the data directory, joins the peers, serves clients, stops in order.
+
+Order of starting: data directory (lock, migration), log, state, replica, peer port, client port. Order of
+stopping: health says NOT_SERVING, new requests are refused, leadership is handed over, what was
+accepted is answered, ports close, the state is flushed, files close, the lock is released.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import time
+from collections.abc import Callable, Coroutine, Set
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import structlog
+
+from kvraft.api import limits
+from kvraft.api.addresses import AddressError, MemberAddresses
+from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
+from kvraft.config.values import ConfigError
+from kvraft.machine.errors import UnknownCommandError
+from kvraft.node.alarms import name_of
+from kvraft.node.disk import ThreadedDisk
+from kvraft.node.initial_members import AddressBook
+from kvraft.node.levels import FeatureLevelError
+from kvraft.node.node import Node
+from kvraft.node.replica import Replica
+from kvraft.node.settings import NodeSettings
+from kvraft.peers.network import PeerNetwork
+from kvraft.peers.port import PeerPort
+from kvraft.peers.service import RaftServicer
+from kvraft.process import exit_codes, signals
+from kvraft.process.descriptors import leave_no_core
+from kvraft.process.heap import Heap, collect_rarely
+from kvraft.process.logs import set_log_level
+from kvraft.process.supervisor import Supervisor
+from kvraft.raft.ready import RoleChange
+from kvraft.raft.settings import Settings
+from kvraft.raft.types import NodeId
+from kvraft.rpc.client_port import ClientPort
+from kvraft.rpc.cluster_service import ClusterServicer
+from kvraft.rpc.forwarded_commands import check_commands
+from kvraft.rpc.header import ResponseHeaders
+from kvraft.server.identity import create_log, new_identity, open_log
+from kvraft.server.ops.readiness import ServingStatus
+from kvraft.server.preflight import check_addresses, is_new, within_limits
+from kvraft.server.tls import NodeTls
+from kvraft.storage.data_directory import DataDirectory
+from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
+from kvraft.storage.interfaces import StateStore
+from kvraft.storage.state import FIRST_GENERATION, open_state, receive_state
+from kvraft.v1 import cluster_pb2
+from kvraft.wire import servers
+
+if TYPE_CHECKING:
+    from kvraft.server.ops.endpoint import OpsEndpoint
+    from kvraft.server.scheduled_backups import ScheduledBackups
+    from kvraft.server.tracing.spans import Tracing
+
+logger = structlog.get_logger(__name__)
+
+T = TypeVar("T")
+
+DRAIN_TIMEOUT_S = 5.0
+"""How long an orderly stop waits for a successor and for the answers it owes."""
+WATCH_INTERVAL_S = 0.5
+REMOVED = (
+    "this node was removed from the cluster and ends; to use the machine again, start a new node with an "
+    "empty data directory and what `kvctl member add` prints"
+)
+STOP_GRACE_S = 2.0
+"""How long calls that are under way may take to end once the ports close."""
+
+
+async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
+    """Runs a node until it is asked to stop or cannot go on; the exit code. `load` reads the configuration
+    anew."""
+    collect_rarely()
+    stop_requested = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    signals.on_stop(lambda: loop.call_soon_threadsafe(stop_requested.set))
+    leave_no_core()
+    config = within_limits(config)
+    try:
+        with contextlib.ExitStack() as stack:
+            ops = None
+            if config.ops_address is not None:
+                from kvraft.server.ops.endpoint import (
+                    OpsEndpoint,  # a tenth of a second, for those who want it
+                )
+
+                ops = stack.enter_context(contextlib.closing(OpsEndpoint(config.ops_address)))
+            if is_new(config):
+                check_addresses(config)
+            supervisor = Supervisor()
+            if (old := DataDirectory.open_to_migrate(config.data_dir)) is not None:
+                from kvraft.migrations.startup import migrate  # imports the state machines of old releases
+
+                with contextlib.closing(old):
+                    check_addresses(config)
+                    await _unless(stop_requested, migrate(config, old, supervisor, NodeTls(config)))
+                if stop_requested.is_set():
+                    return exit_codes.OK
+            directory = stack.enter_context(contextlib.closing(DataDirectory.open(config.data_dir)))
+            if directory.is_removed:
+                logger.error(REMOVED, node=config.node_id)
+                return exit_codes.REMOVED
+            check_addresses(config)
+            return await _serve(config, load, directory, stop_requested, ops, supervisor=supervisor)
+    except DataDirectoryError as error:
+        logger.error("data directory refused", error=str(error))
+        return exit_codes.DATA_DIRECTORY_REFUSED
+    except AddressError as error:
+        logger.error("cannot listen", error=str(error))
+        return exit_codes.ADDRESS_IN_USE
+    except CorruptionError as error:
+        logger.critical("stored data is damaged; this node stops, the others go on", error=str(error))
+        return exit_codes.CORRUPTION
+    except StorageError as error:
+        logger.critical("the disk failed; this node stops, the others go on", error=str(error))
+        return exit_codes.STORAGE_FAILURE
+    except FeatureLevelError as error:
+        logger.critical("another version has to run here", error=str(error))
+        return exit_codes.FEATURE_LEVEL
+    except UnknownCommandError as error:
+        logger.critical("this node must stop", error=str(error))
+        return exit_codes.UNKNOWN_COMMAND
+
+
+async def _serve(
+    config: ServerConfig,
+    load: Callable[[], ServerConfig],
+    directory: DataDirectory,
+    stop_requested: asyncio.Event,
+    ops: OpsEndpoint | None,
+    *,
+    supervisor: Supervisor,
+) -> int:
+    tls = NodeTls(config)
+    peer_port = PeerPort(config.peer_address, tls.peer_port)
+    try:
+        if not directory.is_initialised:
+            identity = await _unless(stop_requested, new_identity(config, tls, peer_port))
+            if identity is None:
+                return exit_codes.OK
+            create_log(directory, identity, config)
+        server = _Server(
+            config,
+            tls=tls,
+            peer_port=peer_port,
+            directory=directory,
+            stop_requested=stop_requested,
+            ops=ops,
+            supervisor=supervisor,
+        )
+        loop = asyncio.get_running_loop()
+        signals.on_reload(lambda: loop.call_soon_threadsafe(server.reload, load))
+        return await server.run()
+    finally:
+        await peer_port.close()
+
+
+def _tracing(config: ServerConfig) -> Tracing | None:
+    """Returns what makes spans, if somebody takes them."""
+    if config.tracing_endpoint is None:
+        return None
+    from kvraft.server.tracing.spans import Tracing
+
+    return Tracing(config.tracing_endpoint, cluster_name=config.cluster_name, node_id=config.node_id)
+
+
+async def _unless(stop_requested: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:
+    """Returns what comes out; None if the node is to stop before."""
+    working, stopped = asyncio.create_task(work), asyncio.create_task(stop_requested.wait())
+    await asyncio.wait((working, stopped), return_when=asyncio.FIRST_COMPLETED)
+    stopped.cancel()
+    if working.done():
+        return working.result()
+    working.cancel()
+    await asyncio.wait((working,))
+    return None
+
+
+class _Server:
+    """One life of a node."""
+
+    def __init__(
+        self,
+        config: ServerConfig,
+        *,
+        tls: NodeTls,
+        peer_port: PeerPort,
+        directory: DataDirectory,
+        stop_requested: asyncio.Event,
+        ops: OpsEndpoint | None,
+        supervisor: Supervisor,
+    ) -> None:
+        """Opens what lies in the directory; serves nobody yet."""
+        self._ops = ops
+        self._config = config
+        self._tls = tls
+        self._peer_port = peer_port
+        self._directory = directory
+        self._log = open_log(directory, config)
+        identity = self._identity = self._log.identity
+        self._address_book = AddressBook(identity.founders, config.initial_members)
+        recovered = self._log.recovered
+        if recovered.torn_bytes:
+            logger.warning("an unfinished last write was cut off the log", bytes=recovered.torn_bytes)
+        installed = recovered.installed_snapshot
+        state = open_state(
+            directory.state_directory,
+            FIRST_GENERATION if installed is None else installed.generation,
+            configuration=identity.founders,
+        )
+        self._stop_requested = stop_requested
+        self._role_changed = asyncio.Event()
+        self._network = PeerNetwork(
+            identity=identity,
+            address_book=self._address_book,
+            vote_timeout_ms=config.election_timeout_ms,
+            credentials=self._tls.to_peers,
+        )
+        self._disk = ThreadedDisk(
+            log=self._log,
+            state=state,
+            state_directory=directory.state_directory,
+            loop=asyncio.get_running_loop(),
+            on_failure=self._on_disk_failure,
+        )
+        self._tracing = _tracing(config)
+        self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.alarms)
+        self._supervisor = supervisor
+        self._backups: ScheduledBackups | None = None
+        self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
+        self._disk.start(self._node)
+        self._network.start(self._node)
+        self._client_server = servers.server(
+            message_bytes_max=limits.CLIENT_MESSAGE_BYTES_MAX, connections_max=config.client_connections_max
+        )
+        self._client_port = self._make_client_port()
+        self._apply(config)
+        if directory.agreement_file.exists():
+            from kvraft.migrations.peers import serve_late_members
+
+            serve_late_members(peer_port, directory.agreement_file, self._node, self._network)
+
+    def _make_replica(self, state: StateStore, now_ms: int) -> Replica:
+        config = self._config
+        return Replica(
+            node_id=NodeId(config.node_id),
+            settings=NodeSettings(
+                leaderless_timeout_ms=config.election_timeout_ms,
+                flush_interval_ms=config.flush_interval_ms,
+                memory_bytes_max=config.memory_bytes_max,
+                erasure_delay_ms=config.erasure_delay_ms,
+                log_retained_bytes=config.log_retained_bytes,
+                history_revisions_max=config.history_revisions_max,
+                history_bytes_max=config.history_bytes_max,
+                history_age_ms_max=config.history_age_ms_max,
+            ),
+            raft_settings=Settings(
+                election_timeout_ms=config.election_timeout_ms,
+                heartbeat_interval_ms=config.heartbeat_interval_ms,
+                thrift_ms=config.thrift_ms,
+            ),
+            log=self._log,
+            state=state,
+            peers=self._network,
+            disk=self._disk,
+            on_role_change=self._on_role_change,
+            rng=random.Random(),
+            now_ms=now_ms,
+            trail=None if self._tracing is None else self._tracing.trail,
+        )
+
+    def _peer_service(self) -> RaftServicer:
+        return RaftServicer(
+            check_commands=check_commands,
+            node=self._node,
+            network=self._network,
+            new_receiver=lambda: receive_state(self._directory.state_directory),
+        )
+
+    def _make_client_port(self) -> ClientPort:
+        node = self._node
+        headers = ResponseHeaders(node, self._identity.cluster_id, self._address_book)
+        cluster = ClusterServicer(
+            node,
+            headers,
+            self._log,
+            address_book=self._address_book,
+            serve_flags=self._config.transport_flags,
+        )
+        return ClientPort(
+            self._client_server,
+            node=node,
+            headers=headers,
+            cluster=cluster,
+            backups_kept=self._config.backups_kept,
+        )
+
+    def reload(self, load: Callable[[], ServerConfig]) -> None:
+        """Takes anew what may change while a node runs. If anything is wrong, or something else was changed,
+        all stays as it is."""
+        try:
+            changed = reloaded(self._config, within_limits(load()))
+        except ConfigError as error:
+            logger.error("not reloaded", error=str(error))
+            return
+        self._config = changed
+        self._apply(changed)
+        self._show()
+        logger.info("reloaded", **{key: getattr(changed, key) for key in sorted(RELOADABLE)})
+
+    def _apply(self, config: ServerConfig) -> None:
+        """Lets count what is not looked up in the configuration each time."""
+        set_log_level(config.log_level)
+        meters = self._client_port.gate.calls.meters
+        meters.slow_s, meters.tracer = config.slow_call_ms / 1_000, self._tracing
+        if self._tracing is not None:
+            self._tracing.ratio = config.tracing_ratio
+
+    async def run(self) -> int:
+        """Serves until a signal, until the node is removed, or until the owner task ends with what stops the
+        node. Returns the exit code."""
+        owner = asyncio.create_task(self._node.own())
+        watcher = asyncio.create_task(self._watch())
+        renewer = asyncio.create_task(self._tls.watch(self._network.connect_anew, self._advertised))
+        backups = asyncio.create_task(self._back_up())
+        stop_requested = asyncio.create_task(self._stop_requested.wait())
+        try:
+            await self._peer_port.serve(self._peer_service())
+            servers.listen(self._client_server, self._config.client_address, "client", self._tls.client_port)
+            if self._config.local_socket is not None:
+                servers.listen_locally(self._client_server, self._config.local_socket)
+            await self._client_server.start()
+            logger.info(
+                "serving",
+                clients=self._config.client_address,
+                peers=self._config.peer_address,
+            )
+            self._supervisor.tell("READY=1")
+            self._show()
+            await asyncio.wait((owner, watcher, renewer, stop_requested), return_when=asyncio.FIRST_COMPLETED)
+            if stop_requested.done():
+                await self._drain(owner)
+        finally:
+            await self._close(owner, watcher, renewer, backups, stop_requested)
+        return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
+
+    async def _back_up(self) -> None:
+        """Looks after the backups that the cluster makes by itself, if it is to."""
+        if self._config.backup_directory is not None:
+            # Packs and encrypts, which takes memory, for those who want it.
+            from kvraft.server.scheduled_backups import BackupSettings, ScheduledBackups
+
+            settings = BackupSettings.of(self._config)
+            upkeep = self._node.replica.upkeep
+            self._backups = ScheduledBackups(
+                self._node,
+                self._identity,
+                settings,
+                fits_copy=lambda: upkeep.room is not None and upkeep.room.fits_copy,
+            )
+            await self._backups.run()
+
+    def _show(self) -> None:
+        if self._ops is not None:
+            from kvraft.server.ops.metrics import Subject
+
+            subject = Subject(
+                config=self._config,
+                node=self._node,
+                calls=self._client_port.gate.calls,
+                disk=self._disk,
+                log=self._log,
+                tls=self._tls,
+                pulse=self._ops.pulse,
+                backups=lambda: self._backups,
+            )
+            self._ops.show(subject)
+
+    def _advertised(self) -> MemberAddresses | None:
+        member = self._node.members.member(self._node.node_id)
+        return None if member is None else self._address_book.addresses_of(member)
+
+    def _on_disk_failure(self, error: BaseException) -> None:
+        self._node.fail(error)
+
+    def _on_role_change(self, change: RoleChange) -> None:
+        logger.info("role", role=change.role.value, term=change.term, leader=change.leader)
+        self._network.on_role_change(change)
+        self._role_changed.set()
+
+    async def _watch(self) -> None:
+        """Looks at every role change and twice a second whether there is a leader to serve with and a state
+        to serve from, and room on the disk; and gives back the memory that a burst has left."""
+        heap = Heap()
+        serving: bool | None = None
+        health = ServingStatus(self._node, self._role_changed.set)
+        while True:
+            self._role_changed.clear()
+            replica = self._node.replica
+            can_serve = health.poll()
+            if can_serve is not serving:
+                serving = can_serve
+                await self._client_port.set_health(serving=serving)
+            replica.upkeep.measured(
+                self._directory.space(),
+                reserve_bytes=self._config.disk_reserve_bytes,
+                quota_bytes=self._config.state_quota_bytes,
+            )
+            self._supervisor.tell("WATCHDOG=1")
+            self._log_alarms()
+            self._client_port.authority.look(self._client_port.gate.calls.streams)
+            if replica.members.is_removed and not self._stop_requested.is_set():
+                logger.error(REMOVED, node=self._identity.node_id)
+                with contextlib.suppress(OSError):  # on a full disk the others have to say it again
+                    self._directory.mark_removed()
+                self._stop_requested.set()
+            await asyncio.to_thread(heap.give_back)
+            await until_set(self._role_changed, WATCH_INTERVAL_S)
+
+    def _log_alarms(self) -> None:
+        """Logs what is wrong when it begins, and when it ends."""
+        found = {(alarm.kind, alarm.member_id): alarm for alarm in self._node.look_for_alarms()}
+        for (kind, node_id), alarm in found.items():
+            if (kind, node_id) not in self._logged_alarms:
+                logger.warning("alarm", kind=name_of(kind), member=node_id, message=alarm.message)
+        for kind, node_id in self._logged_alarms - found.keys():
+            logger.info("alarm ended", kind=name_of(kind), member=node_id)
+        self._logged_alarms = found.keys()
+
+    async def _drain(self, owner: asyncio.Task[None]) -> None:
+        """Refuses new requests, hands over leadership, and waits for the answers that are owed."""
+        logger.info("stopping")
+        self._supervisor.tell("STOPPING=1")
+        await self._client_port.stop_serving()
+        replica = self._node.replica
+        replica.stopping = True
+        deadline = time.monotonic() + DRAIN_TIMEOUT_S
+        if replica.leads and len(replica.raft.configuration.voters) > 1:
+            replica.transfer_leadership()
+        self._node.wake()
+        while time.monotonic() < deadline and not owner.done():
+            handed_over = not replica.leads or len(replica.raft.configuration.voters) == 1
+            if handed_over and (replica.proposals.in_flight == 0 or replica.members.is_removed):
+                break
+            await asyncio.sleep(0.02)
+
+    async def _close(self, owner: asyncio.Task[None], *others: asyncio.Task[object]) -> None:
+        if self._ops is not None:
+            self._ops.show(None)
+        self._node.replica.fail_requests()
+        await self._client_server.stop(STOP_GRACE_S)
+        await self._peer_port.close()
+        for task in (owner, *others):
+            task.cancel()
+        await self._network.close()
+        results = await asyncio.gather(owner, *others, return_exceptions=True)
+        failure = next((e for e in results if isinstance(e, Exception)), None)
+        can_flush = self._node.replica.close()
+        self._disk.close(flush=failure is None and can_flush)
+        if self._tracing is not None:
+            self._tracing.close()
+        if failure is not None:
+            raise failure
+        logger.info("stopped")
+
+
+async def until_set(event: asyncio.Event, seconds: float) -> None:
+    """Waits for an event, or for so long. (`asyncio.wait_for` of Python 3.11 swallows a cancellation that
+    comes together with the event, and whoever awaits the cancelled task then waits for ever.)"""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()

@@ -1,0 +1,68 @@
+"""What a node is doing just now, as far as its code tells: no key, value or argument is in it."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+import time
+import traceback
+from collections import Counter
+from types import FrameType
+
+from kvraft.process.log_output import LogOutput
+
+SAMPLE_INTERVAL_S = 0.01
+PROFILE_SECONDS_MAX = 60.0
+
+
+def stacks() -> str:
+    """Returns where each thread is."""
+    names = {thread.ident: thread.name for thread in threading.enumerate()}
+    return "\n".join(
+        f"{names.get(ident, ident)}\n{''.join(traceback.format_stack(frame))}"
+        for ident, frame in sys._current_frames().items()
+    )
+
+
+def recent_lines() -> str:
+    """Returns what was logged last."""
+    return (
+        "".join(f"{line}\n" for line in list(sys.stderr.recent)) if isinstance(sys.stderr, LogOutput) else ""
+    )
+
+
+def tasks(loop: asyncio.AbstractEventLoop) -> str:
+    """Returns where the tasks of a loop wait, those that wait at the same place together."""
+    places: Counter[str] = Counter()
+    for task in asyncio.all_tasks(loop):
+        frames = task.get_stack(limit=1)
+        places[_place(frames[0]) if frames else "not begun"] += 1
+    return "".join(f"{count:6} {place}\n" for place, count in places.most_common())
+
+
+async def profile(seconds: float) -> str:
+    """Returns where the threads were, a line for each stack with how often it was seen, as flame graphs are
+    made of. Samples for so long; that costs a hundredth of a processor."""
+    seen: Counter[str] = Counter()
+    own, ends_s = threading.get_ident(), time.monotonic() + min(seconds, PROFILE_SECONDS_MAX)
+    while time.monotonic() < ends_s:
+        names = {thread.ident: thread.name for thread in threading.enumerate()}
+        for ident, frame in sys._current_frames().items():
+            if ident != own:
+                seen[";".join((str(names.get(ident, ident)), *_stack(frame)))] += 1
+        await asyncio.sleep(SAMPLE_INTERVAL_S)
+    return "".join(f"{stack} {count}\n" for stack, count in seen.most_common())
+
+
+def _stack(frame: FrameType | None) -> list[str]:
+    """Returns the places from the outermost on."""
+    found = []
+    while frame is not None:
+        found.append(_place(frame))
+        frame = frame.f_back
+    return found[::-1]
+
+
+def _place(frame: FrameType) -> str:
+    return f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}"

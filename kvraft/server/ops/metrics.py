@@ -1,0 +1,366 @@
+"""The table of metrics: a new one is a new row here, and docs/metrics.md follows (`make docs`).
+
+A row is read in the node's loop, at each scrape, from numbers that are there anyway. No label has a value for
+each user, queue or key: there are millions of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from platform import python_version
+from typing import TYPE_CHECKING
+
+from kvraft.config.settings import ServerConfig
+from kvraft.metrics.table import Kind, Labelled, Metric, Value
+from kvraft.node.alarms import name_of
+from kvraft.node.disk import ThreadedDisk
+from kvraft.node.node import Node
+from kvraft.rpc.calls import Calls
+from kvraft.server.ops.pulse import Pulse
+from kvraft.server.tls import NodeTls
+from kvraft.storage.interfaces import LogStorage
+from kvraft.v1 import cluster_pb2
+from kvraft.version import __version__
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from cryptography.x509 import Certificate
+
+    from kvraft.server.scheduled_backups import ScheduledBackups
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Subject:
+    """A node that runs, and its parts that count something."""
+
+    config: ServerConfig
+    node: Node
+    calls: Calls
+    disk: ThreadedDisk
+    log: LogStorage
+    tls: NodeTls
+    pulse: Pulse
+    backups: Callable[[], ScheduledBackups | None]
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """A node at one moment."""
+
+    subject: Subject
+    status: cluster_pb2.StatusResponse
+
+    @property
+    def node(self) -> Node:
+        """The node."""
+        return self.subject.node
+
+
+def _of_leader(value_of: Callable[[Iterable[cluster_pb2.Member]], float]) -> Callable[[Seen], Labelled]:
+    """Reads something of all members together; only a leader knows it."""
+    return lambda seen: {(): value_of(seen.status.members)} if seen.node.leads else {}
+
+
+def _members(value_of: Callable[[cluster_pb2.Member], float]) -> Callable[[Seen], Labelled]:
+    """Reads something of every member; only a leader knows it."""
+    return lambda seen: {
+        (str(member.id),): value_of(member) for member in (seen.status.members if seen.node.leads else ())
+    }
+
+
+def _calls_ended(seen: Seen) -> Labelled:
+    return {
+        (method, outcome): count
+        for method, meter in seen.subject.calls.meters.calls.items()
+        for outcome, count in meter.ended.items()
+    }
+
+
+def _calls_open(seen: Seen) -> Labelled:
+    meters = seen.subject.calls.meters.calls.items()
+    return {(method,): meter.under_way for method, meter in meters if meter.under_way or meter.ended}
+
+
+def _call_seconds(seen: Seen) -> Labelled:
+    meters = seen.subject.calls.meters.calls.items()
+    return {(method,): meter.seconds for method, meter in meters if any(meter.seconds.counts)}
+
+
+def _disk_free(seen: Seen) -> Value | Labelled:
+    room = seen.node.replica.upkeep.room
+    return {} if room is None else room.space.free_bytes
+
+
+def _backups(read: Callable[[ScheduledBackups], float]) -> Callable[[Seen], Value | Labelled]:
+    """Reads something of the backups that the cluster makes by itself, if it does."""
+
+    def value(seen: Seen) -> Value | Labelled:
+        backups = seen.subject.backups()
+        return {} if backups is None else read(backups)
+
+    return value
+
+
+def _certificates(read: Callable[[Certificate], datetime]) -> Callable[[Seen], Labelled]:
+    """Reads a timestamp from the certificate of each port that uses TLS."""
+
+    def value(seen: Seen) -> Labelled:
+        found: dict[tuple[str, ...], Value] = {}
+        for link, port in seen.subject.tls.ports():
+            from kvraft.tls.validation import certificates_in
+
+            for leaf in certificates_in(port.certificate)[:1]:
+                found[link,] = read(leaf).timestamp()
+        return found
+
+    return value
+
+
+GAUGE, COUNTER, HISTOGRAM = Kind
+METRICS: tuple[Metric[Seen], ...] = (
+    Metric(
+        GAUGE,
+        "kvraft_build_info",
+        "Version information; always 1.",
+        lambda seen: {(__version__, python_version(), str(seen.status.feature_level)): 1},
+        ("version", "python", "feature_level"),
+    ),
+    # --- consensus ---
+    Metric(GAUGE, "kvraft_raft_is_leader", "1 if this node is the leader.", lambda seen: seen.node.leads),
+    Metric(
+        GAUGE,
+        "kvraft_raft_has_leader",
+        "1 if this node has a leader. Without one it serves only stale reads.",
+        lambda seen: seen.node.leader_id is not None,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_term",
+        "Current Raft term. Use `changes()` to count elections.",
+        lambda seen: seen.node.term,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_commit_index",
+        "Highest log index that this node knows to be committed.",
+        lambda seen: seen.status.commit_index,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_applied_index",
+        "Highest log index applied to the state machine.",
+        lambda seen: seen.status.applied_index,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_voters",
+        "Number of voting members; reported by the leader.",
+        _of_leader(lambda members: sum(not member.learner for member in members)),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_active_voters",
+        "Voting members in contact with the leader. Quorum requires a majority.",
+        _of_leader(lambda members: sum(member.active and not member.learner for member in members)),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_member_active",
+        "1 if the member is in contact with the leader.",
+        _members(lambda member: member.active),
+        ("member",),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_member_match_index",
+        "Highest log index durable on the member; reported by the leader.",
+        _members(lambda member: member.match_index),
+        ("member",),
+    ),
+    # --- calls ---
+    Metric(
+        COUNTER,
+        "kvraft_calls_total",
+        "Completed RPCs by method and reason (errors.md). `OK` is success and `CANCELLED` is client "
+        "cancellation. A Pipeline batch counts as `Pipeline.writes` or `Pipeline.reads`.",
+        _calls_ended,
+        ("method", "reason"),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_calls_open",
+        "RPCs in flight, including streams.",
+        _calls_open,
+        ("method",),
+    ),
+    Metric(
+        HISTOGRAM,
+        "kvraft_call_seconds",
+        "Server-side latency of unary RPCs and Pipeline batches.",
+        _call_seconds,
+        ("method",),
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_operations_total",
+        "Requested operations by API name, whether sent individually or batched.",
+        lambda seen: {(name,): count for name, count in seen.subject.calls.meters.operations.items()},
+        ("operation",),
+    ),
+    Metric(
+        HISTOGRAM,
+        "kvraft_pipeline_batch_commands",
+        "Commands per Pipeline batch.",
+        lambda seen: seen.subject.calls.meters.batch_commands,
+    ),
+    Metric(
+        HISTOGRAM,
+        "kvraft_command_seconds",
+        "Latency from accepting a command on this node to applying it.",
+        lambda seen: seen.node.command_seconds,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_commands_waiting",
+        "Commands accepted by this node that await a response.",
+        lambda seen: seen.node.replica.proposals.in_flight,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_watches",
+        "Key ranges watched on this node.",
+        lambda seen: seen.node.watches.share.taken,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_receivers",
+        "Devices attached for message delivery; nonzero only on the leader.",
+        lambda seen: seen.node.deliveries.share.taken,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_views",
+        "Open read snapshots (exports, backups, counts). They delay the reuse of free pages.",
+        lambda seen: seen.node.views.share.taken,
+    ),
+    # --- the loop ---
+    Metric(
+        HISTOGRAM,
+        "kvraft_loop_lag_seconds",
+        "Event loop scheduling delay, which adds to the latency of every request.",
+        lambda seen: seen.subject.pulse.lag_seconds,
+    ),
+    Metric(
+        HISTOGRAM,
+        "kvraft_turn_seconds",
+        "Duration of replica steps, each of which blocks the event loop.",
+        lambda seen: seen.node.turn_seconds,
+    ),
+    Metric(
+        HISTOGRAM,
+        "kvraft_gc_pause_seconds",
+        "Duration of garbage collection pauses.",
+        lambda seen: seen.subject.pulse.pause_seconds,
+    ),
+    # --- the disk ---
+    Metric(
+        HISTOGRAM,
+        "kvraft_log_write_seconds",
+        "Latency of durable log writes. Every client write waits for one on a majority of nodes.",
+        lambda seen: seen.subject.disk.log_seconds,
+    ),
+    Metric(
+        HISTOGRAM,
+        "kvraft_state_flush_seconds",
+        "Duration of flushes from the memory table to the state file.",
+        lambda seen: seen.subject.disk.flush_seconds,
+    ),
+    Metric(
+        GAUGE, "kvraft_log_bytes", "Size of the Raft log on disk.", lambda seen: seen.subject.log.size_bytes
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_state_bytes",
+        "Size of the stored data, as counted against the quota.",
+        lambda seen: seen.status.state_bytes,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_state_file_bytes",
+        "Size of the state file, including reusable free pages.",
+        lambda seen: seen.status.state_file_bytes,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_state_memory_bytes",
+        "Applied writes not yet flushed to the state file.",
+        lambda seen: seen.status.memory_table_bytes,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_state_quota_bytes",
+        "The `state_quota_bytes` setting; 0 means no quota.",
+        lambda seen: seen.subject.config.state_quota_bytes,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_history_bytes",
+        "Size of the change history retained for watches.",
+        lambda seen: seen.status.history_bytes,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_disk_free_bytes",
+        "Free space on the file system of the data directory.",
+        _disk_free,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_disk_reserve_bytes",
+        "The `disk_reserve_bytes` setting. Below it, writes that grow the state are rejected.",
+        lambda seen: seen.subject.config.disk_reserve_bytes,
+    ),
+    # --- what is stored, and what is wrong ---
+    Metric(GAUGE, "kvraft_revision", "Current revision of the state.", lambda seen: seen.node.revision),
+    Metric(
+        GAUGE,
+        "kvraft_alarm",
+        "1 for each active alarm on this node (operations.md), by kind and affected member.",
+        lambda seen: {(name_of(alarm.kind), str(alarm.member_id)): 1 for alarm in seen.status.alarms},
+        ("kind", "member"),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_backup_timestamp_seconds",
+        "Unix time of the last successful scheduled backup; 0 if there is none.",
+        _backups(lambda backups: 0 if backups.done is None else backups.done.timestamp()),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_backup_interval_seconds",
+        "The `backup_interval_ms` setting, in seconds.",
+        _backups(lambda backups: backups.interval.total_seconds()),
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_backup_failures_total",
+        "Failed attempts to write a scheduled backup or the erasure list. They are retried.",
+        _backups(lambda backups: backups.failures),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_certificate_end_timestamp_seconds",
+        "Expiry of the port's TLS certificate, in Unix time.",
+        _certificates(lambda leaf: leaf.not_valid_after_utc),
+        ("link",),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_certificate_start_timestamp_seconds",
+        "Start of the validity period of the port's TLS certificate, in Unix time.",
+        _certificates(lambda leaf: leaf.not_valid_before_utc),
+        ("link",),
+    ),
+)

@@ -1,0 +1,281 @@
+"""Backups that a cluster makes by itself.
+
+Each node that has a directory for them looks now and then whether one is due. Leases settle who makes it,
+and when (`kvraft.backup.schedule`): one is held by whoever is at work, another tells when the last backup had
+passed every step. So it does not matter which node dies, and a backup that failed is made again by whoever
+comes first. The leader comes last, as it has most to do.
+
+Nodes may share the directory, or have one each. So every one of them deletes what is old in its own, and
+keeps the list of erased users there. All times are the cluster's: the clock of a node may be wrong.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shlex
+import subprocess
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import IO
+
+import structlog
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import LEASE_TTL_MS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.backup.erasures import ErasureList
+from kvraft.backup.errors import BackupError
+from kvraft.backup.frames import FrameWriter
+from kvraft.backup.retention import Retention
+from kvraft.backup.schedule import AT_WORK, DONE, LOADED
+from kvraft.backup.shelf import Shelf
+from kvraft.config.settings import ServerConfig
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine import leases
+from kvraft.machine.machine import read_revision
+from kvraft.machine.users import audit
+from kvraft.node.serving import Serving
+from kvraft.rescue.restoring import rehearse
+from kvraft.rpc.backups import parts_of
+from kvraft.storage.errors import StorageError
+from kvraft.storage.interfaces import Identity
+from kvraft.v1 import backup_pb2
+
+logger = structlog.get_logger(__name__)
+
+WORK_TTL_S = 300.0
+"""So soon a backup is made again that failed, or whose node died."""
+LOOK_S = 30.0
+WEEK_S = 7 * 86_400.0
+LEADER_LOOKS = 3
+"""So often a leader looks away while a backup is due, so that another node may make it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupSettings:
+    """What a node is told of them."""
+
+    directory: Path
+    interval: timedelta
+    retention: Retention
+    key_file: Path | None
+    """Is read for each backup."""
+    command: str
+    """Is run with the path of each new file behind it, and of the list of erased users when that has changed;
+    empty: nothing is."""
+    scratch: Path
+    """Where a backup is loaded once a week to see that it can be, if there is room."""
+
+    @classmethod
+    def of(cls, config: ServerConfig) -> BackupSettings:
+        """Returns what a configuration says that names a directory."""
+        assert config.backup_directory is not None
+        return cls(
+            directory=config.backup_directory,
+            interval=timedelta(milliseconds=config.backup_interval_ms),
+            retention=config.backup_keep,
+            key_file=config.backup_key_file,
+            command=config.backup_command,
+            scratch=config.data_dir / "rehearsal",
+        )
+
+
+class ScheduledBackups:
+    """What one node does for the backups of its cluster."""
+
+    def __init__(
+        self, node: Serving, identity: Identity, settings: BackupSettings, fits_copy: Callable[[], bool]
+    ) -> None:
+        """`fits_copy` tells whether the disk of the node has room for another state."""
+        self._node = node
+        self._fits_copy = fits_copy
+        self._identity = identity
+        self._settings = settings
+        self.interval = settings.interval
+        self._shelf = Shelf(settings.directory, identity.cluster_name)
+        interval_s = settings.interval.total_seconds()
+        self._look_s, self._work_ttl_s = min(LOOK_S, interval_s / 10), min(WORK_TTL_S, interval_s)
+        self._looked_away = 0
+        self._erasures = ErasureList(self._shelf.erasures, identity.node_id)
+        self._noted = 0
+        """The revision up to which erasures are in the list ..."""
+        self._noted_in: tuple[int, ...] | None = None
+        """... when it was this version, which was handed on."""
+        self._last: datetime | None = None
+        """When `done` was last time, by which one that is overdue may go for each that is made."""
+        self._ahead: set[Path] = set()
+        """Backups of a time to come, which were told of."""
+        self.failures = 0
+
+    async def run(self) -> None:
+        """Looks after them until it is cancelled."""
+        while True:
+            await self.look()
+            await asyncio.sleep(self._look_s)
+
+    async def look(self) -> None:
+        """Does what is due. What fails is told and tried again, and hinders nothing else; only a broken disk
+        of the node stops the node."""
+        if not self._node.leader_id:
+            return
+        for duty, do in (
+            ("the list of erased users", self._note_erasures),
+            ("deleting old backups", self._prune),
+            ("a scheduled backup", self._back_up),
+        ):
+            try:
+                await do()
+            except StorageError as error:
+                self._node.fail(error)
+            except Exception as error:  # noqa: BLE001 - whatever it is, it neither ends the node nor the backups
+                self.failures += 1
+                logger.error(f"{duty} failed", kind=type(error).__name__, error=str(error))
+
+    @property
+    def done(self) -> datetime | None:
+        """Returns when the last backup had passed every step, on whichever node; None: there is none."""
+        lease = leases.get(self._node.state, DONE)
+        return None if lease is None else _time(lease.expires_ms - lease.ttl_ms)
+
+    async def _back_up(self) -> None:
+        """Makes a backup if one is due and no other node does."""
+        if self._is_new_enough:
+            return
+        if self._node.leads and len(self._node.members.voters) > 1 and self._looked_away < LEADER_LOOKS:
+            self._looked_away += 1
+            return
+        self._looked_away = 0
+        if not await self._grant(AT_WORK, self._work_ttl_s):
+            return
+        if not self._is_new_enough:  # or somebody has just finished one
+            async with self._at_work():
+                await self._make()
+            await self._renew(DONE, LEASE_TTL_MS_MAX / 1_000)
+        await self._write(command_pb2.Command(revoke_lease={"lease_id": AT_WORK}))
+
+    @property
+    def _is_new_enough(self) -> bool:
+        return self.done is not None and _time(self._node.time_ms()) - self.done < self._settings.interval
+
+    async def _make(self) -> None:
+        """Writes a backup, reads it again, lets go of old ones, and hands it on."""
+        settings = self._settings
+        key = None if settings.key_file is None else await asyncio.to_thread(settings.key_file.read_bytes)
+        path, file = await asyncio.to_thread(self._shelf.begin, _time(self._node.clock_ms))
+        try:
+            writer = FrameWriter(key)
+            await asyncio.to_thread(file.write, writer.head)
+            async with contextlib.aclosing(parts_of(self._node, self._identity)) as parts:
+                async for part in parts:
+                    await asyncio.to_thread(_write, file, writer, part)
+            made = await asyncio.to_thread(self._shelf.keep, path, file, key)
+        except BaseException:
+            self._shelf.discard(path, file)
+            raise
+        logger.info("backup made", file=str(path), revision=made.revision, rows=made.row_count)
+        # Before whatever may fail: a backup that is tried again and again must not fill the disk.
+        await self._prune()
+        if leases.get(self._node.state, LOADED) is None and self._fits_copy():
+            await asyncio.to_thread(rehearse, path, key, settings.scratch)
+            await self._renew(LOADED, WEEK_S)
+            logger.info("backup loaded", file=str(path))
+        await self._hand_on(path)
+
+    async def _hand_on(self, path: Path) -> None:
+        if self._settings.command:
+            await _run([*shlex.split(self._settings.command), str(path)])
+
+    async def _prune(self) -> None:
+        """Deletes the backups here that are not to be kept any more."""
+        await self._node.fresh()  # so that no backup of this cluster is newer than the time this node knows
+        if not self._node.clock_ms:
+            return  # the cluster has just begun, and knows none
+        backups = await asyncio.to_thread(self._shelf.backups)
+        now, done, retention = _time(self._node.time_ms()), self.done, self._settings.retention
+        gone = retention.outdated(backups, now=now, done=done)
+        overdue = retention.overdue(backups.keys() - gone, now=now, interval=self._settings.interval)
+        if overdue is not None and done is not None and self._last not in (None, done):
+            gone.append(overdue)
+        self._last = done
+        for time in gone:
+            await asyncio.to_thread(backups[time].unlink, missing_ok=True)
+            logger.info("old backup deleted", file=str(backups[time]))
+        ahead = {path for time, path in backups.items() if time > now}
+        for path in ahead - self._ahead:
+            logger.warning("a backup is of a time to come, and stays until then", file=str(path))
+        self._ahead = ahead
+
+    async def _note_erasures(self) -> None:
+        """Keeps the list of erased users beside the backups, which still have them, and hands it on."""
+        before = await asyncio.to_thread(self._erasures.version)
+        with contextlib.closing(await self._node.moment()) as view:
+            # One that is not as it was left may lack what this node has noted: another disk, or another node.
+            after = self._noted if before == self._noted_in else 0
+            damaged = await asyncio.to_thread(self._erasures.note, audit.erasures_after(view, after))
+            noted = read_revision(view)
+        if damaged:
+            logger.warning("lines of the list of erased users were cut off, and left out", lines=damaged)
+        version = await asyncio.to_thread(self._erasures.version)
+        if version is not None and version != self._noted_in:
+            await self._hand_on(self._erasures.path)
+        self._noted, self._noted_in = noted, version
+
+    # --- leases -------------------------------------------------------------------------------
+
+    async def _grant(self, lease_id: int, ttl_s: float) -> bool:
+        """Returns whether the lease is this node's; no: there is one."""
+        command = command_pb2.Command(grant_lease={"lease_id": lease_id, "ttl_ms": int(1000 * ttl_s)})
+        try:
+            await self._write(command)
+        except RequestError as error:
+            if error.reason is Reason.LEASE_EXISTS:
+                return False
+            raise
+        return True
+
+    async def _renew(self, lease_id: int, ttl_s: float) -> None:
+        """Lets a lease live its full time from now on, whether there is one or not."""
+        if not await self._grant(lease_id, ttl_s):
+            await self._write(command_pb2.Command(renew_leases={"lease_ids": [lease_id]}))
+
+    @contextlib.asynccontextmanager
+    async def _at_work(self) -> AsyncIterator[None]:
+        """Keeps the lease of who is at work. If the work fails it ends by itself: somebody tries again."""
+
+        async def keep() -> None:
+            while True:
+                await asyncio.sleep(self._work_ttl_s / 4)
+                with contextlib.suppress(RequestError):
+                    await self._write(command_pb2.Command(renew_leases={"lease_ids": [AT_WORK]}))
+
+        keeping = asyncio.create_task(keep())
+        try:
+            yield
+        finally:
+            keeping.cancel()
+            await asyncio.wait((keeping,))
+
+    async def _write(self, command: command_pb2.Command) -> None:
+        await self._node.write(command.SerializeToString(), grows_state=False)
+
+
+def _time(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(time_ms / 1_000, UTC)
+
+
+def _write(file: IO[bytes], writer: FrameWriter, part: backup_pb2.BackupResponse) -> None:
+    file.write(writer.frame(part.SerializeToString()))
+
+
+async def _run(command: list[str]) -> None:
+    """Raises BackupError if the command fails."""
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:  # noqa: ASYNC220, S603 - the operator's own
+        try:
+            code = await asyncio.to_thread(process.wait)
+        finally:
+            process.kill()
+    if code:
+        raise BackupError(f"backup_command {command[0]} ended with exit code {code} for {command[-1]}")

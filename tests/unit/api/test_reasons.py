@@ -1,0 +1,102 @@
+"""The table of reasons, and every page and comment that repeats a part of it."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from kvraft.api.reasons import Reason, stored_reason
+from tests.docs import errors_page
+from tests.docs.blocks import PAGES, ROOT
+
+NUMBERS = {
+    "UNKNOWN_CLIENT": 1,
+    "STALE_SEQUENCE": 2,
+    "TOO_MANY_UNACKNOWLEDGED": 3,
+    "LEASE_NOT_FOUND": 4,
+    "LEASE_EXISTS": 5,
+    "RANGE_TOO_LARGE": 6,
+    "ANSWER_TOO_LARGE": 7,
+    "REQUEST_ID_REUSED": 8,
+    "TOO_MUCH_WORK": 9,
+    "USER_NOT_FOUND": 20,
+    "DEVICE_NOT_FOUND": 21,
+    "TOO_MANY_DEVICES": 22,
+    "LAST_DEVICE": 23,
+    "LEASE_EXPIRED": 24,
+    "SESSION_OPEN": 25,
+    "SESSION_SUPERSEDED": 26,
+    "IDENTITY_KEY_MISSING": 27,
+    "TOO_MANY_PREKEYS": 28,
+    "CONTACT_NOT_FOUND": 30,
+    "ETAG_MISMATCH": 31,
+    "TOO_MANY_CONTACTS": 32,
+    "TOO_MANY_BLOCKED": 33,
+    "GROUP_NOT_FOUND": 40,
+    "GROUP_EXISTS": 41,
+    "GROUP_FULL": 42,
+    "NOT_ADMIN": 43,
+    "NOT_MEMBER": 44,
+    "LAST_OWNER": 45,
+    "MEMBER_NOT_FOUND": 46,
+    "TOO_MANY_GROUPS": 47,
+    "MESSAGE_ID_REUSED": 50,
+    "QUEUE_FULL": 51,
+    "SEQ_NOT_GIVEN": 52,
+    "TIME_NOT_AHEAD": 53,
+    "PRINCIPAL_NOT_FOUND": 60,
+    "ROLE_NOT_FOUND": 61,
+    "TOKEN_NOT_FOUND": 62,
+    "TOO_MANY_RIGHTS": 63,
+    "NO_ADMIN": 64,
+    "CALLER_CHANGED": 65,
+    "ISSUER_NOT_FOUND": 66,
+    "IDEMPOTENCY_KEY_REUSED": 67,
+    "ANSWER_ERASED": 68,
+    "INVALID_ARGUMENT": 90,
+}
+"""What stands on the disks of running clusters. New reasons are added; nothing is ever changed."""
+
+
+def test_the_numbers_on_disk_never_change() -> None:
+    assert {reason.name: reason.number for reason in Reason if reason.number} == NUMBERS
+    assert {name: stored_reason(number).name for name, number in NUMBERS.items()} == dict(
+        zip(NUMBERS, NUMBERS, strict=True)
+    )
+
+
+def test_each_reason_is_one_of_its_own() -> None:
+    assert len(Reason) == len(Reason.__members__), "two reasons have the same row, so they are one"
+
+
+def test_the_page_of_errors_is_current() -> None:
+    assert errors_page.PATH.read_text() == errors_page.page(), "run `make docs`"
+
+
+ROW = re.compile(r"^\| ((?:`[A-Z_]+`(?:, )?)+) \| `([A-Z_]+)` \| \W*(no|unknown)\b", re.MULTILINE)
+"""A row of a table of errors: reasons, gRPC code, applied."""
+SAID = re.compile(r"\b([A-Z]+(?:_[A-Z]+)*)(?:,| with| and)(?: the)? reason ([A-Z]+(?:_[A-Z]+)*)\b")
+"""As in "NOT_FOUND with reason USER_NOT_FOUND"."""
+
+
+OTHERS = [page for page in PAGES if page != errors_page.PATH]
+
+
+@pytest.mark.parametrize("page", OTHERS, ids=lambda page: page.name)
+def test_a_table_of_errors_says_what_is_true(page: Path) -> None:
+    for names, code, applied in ROW.findall(page.read_text()):
+        for name in re.findall(r"[A-Z_]+", names):
+            assert (name, code, applied) == (name, Reason[name].code, Reason[name].applied)
+
+
+def test_there_are_tables_of_errors() -> None:
+    assert sum(len(ROW.findall(page.read_text())) for page in OTHERS) > 15
+
+
+@pytest.mark.parametrize("path", sorted((ROOT / "protos").rglob("*.proto")), ids=lambda path: path.name)
+def test_the_contract_names_the_right_codes(path: Path) -> None:
+    text = re.sub(r"\s*\n\s*// ?", " ", path.read_text())
+    for code, name in SAID.findall(text):
+        assert (name, code) == (name, Reason[name].code)

@@ -1,0 +1,40 @@
+"""Memory that was freed is the system's again."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+from pathlib import Path
+
+import pytest
+
+from kvraft.process.heap import Heap
+
+BLOCK_BYTES, BLOCKS = 100_000, 1_000
+
+
+def resident_bytes() -> int:
+    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
+def test_what_was_freed_below_what_is_in_use_is_given_back_once() -> None:
+    library = ctypes.CDLL(None)
+    if not hasattr(library, "mallinfo2"):
+        pytest.skip("the C library is another one")
+    library.malloc.restype = ctypes.c_void_p
+    library.free.argtypes = [ctypes.c_void_p]
+    heap = Heap()
+    heap.give_back()
+    blocks = []
+    for _ in range(BLOCKS):
+        block = library.malloc(BLOCK_BYTES)
+        ctypes.memset(block, 1, BLOCK_BYTES)
+        blocks.append(block)
+    last = library.malloc(BLOCK_BYTES)
+    for block in blocks:
+        library.free(block)
+    large = resident_bytes()
+    assert heap.give_back()
+    assert resident_bytes() < large - BLOCKS * BLOCK_BYTES // 2
+    assert not heap.give_back()
+    library.free(last)

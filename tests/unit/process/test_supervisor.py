@@ -1,0 +1,59 @@
+"""What systemd hears of a node, and what it thinks of the unit."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from kvraft.process import exit_codes
+from kvraft.process.supervisor import Supervisor
+
+UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "kvraft.service"
+needs_systemd = pytest.mark.skipif(
+    shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed (Debian: systemd)"
+)
+
+
+@pytest.mark.parametrize("is_abstract", [False, True])
+def test_what_is_told_arrives_and_no_child_can_tell_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_abstract: bool
+) -> None:
+    name = f"@kvraft-test-{tmp_path.name}" if is_abstract else str(tmp_path / "notify")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"\0{name[1:]}" if is_abstract else name)
+        monkeypatch.setenv("NOTIFY_SOCKET", name)
+        supervisor = Supervisor()
+        Supervisor().tell("STOPPING=1")
+        supervisor.tell("READY=1")
+        assert systemd.recv(100) == b"READY=1"
+    supervisor.tell("WATCHDOG=1")  # nobody hears it any more
+
+
+def test_a_restart_is_not_tried_where_it_does_not_help() -> None:
+    (codes,) = re.findall(r"^RestartPreventExitStatus=(.*)$", UNIT.read_text(), re.MULTILINE)
+    cured = {exit_codes.OK, exit_codes.UNEXPECTED, exit_codes.ADDRESS_IN_USE, exit_codes.STORAGE_FAILURE}
+    assert set(map(int, codes.split())) == {code for code in exit_codes.MEANINGS if code < 100} - cured
+
+
+@needs_systemd
+@pytest.mark.parametrize("source", sorted(UNIT.parent.iterdir()), ids=lambda path: path.name)
+def test_a_unit_is_sound_and_leaves_little_to_an_attacker(source: Path, tmp_path: Path) -> None:
+    assert "ProcSubset=" not in source.read_text(), "process metrics need /proc/stat"
+    unit = tmp_path / source.name
+    unit.write_text(source.read_text().replace("/opt/kvraft/bin/kvraft", shutil.which("true") or "/bin/true"))
+    verified = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True, check=False
+    )
+    assert (verified.returncode, unit.name in verified.stderr) == (0, False), verified.stderr
+    scored = subprocess.run(
+        ["systemd-analyze", "security", "--offline=true", "--threshold=20", unit],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert scored.returncode == 0, scored.stdout[-600:]

@@ -1,0 +1,182 @@
+"""Calls that travel as one BatchCall end as they would have alone."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from hashlib import sha256
+from typing import Any, NamedTuple
+
+import grpc.aio
+import pytest
+from google.protobuf.message import Message
+from google.rpc import code_pb2, status_pb2
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import BATCH_CALL_MAX
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import KvraftError
+from kvraft.gateway.grpc_frames import timeout_s
+from kvraft.gateway.unary import unary_methods
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine.users import keys
+from kvraft.proxy.backend import Backend, Caller
+from kvraft.rpc import calls
+from kvraft.v1 import auth_pb2, common_pb2, kv_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc, session_pb2
+from tests.fakes.client_port import client_port
+from tests.hostile import http2
+from tests.unit.rpc.fake_node import FakeNode
+
+METHODS = {unary.request: unary.method for unary in unary_methods().values()}
+ALL = kv_pb2.RangeRequest()
+KEYED = kv_pb2.PutRequest(key=b"a", value=b"1", request_id={"idempotency_key": bytes(16)})
+ASKED = [
+    KEYED,
+    kv_pb2.PutRequest(key=b"b", request_id=KEYED.request_id),
+    ALL,
+    kv_pb2.RangeRequest(page_size=1 << 20),
+    kv_pb2.GetRequest(key=b"a", consistency=common_pb2.CONSISTENCY_AT_LEAST, min_revision=1),
+    message_pb2.GetQueueRequest(user_id="bob", device_id="phone"),
+    message_pb2.PullMessagesRequest(user_id="bob", device_id="phone"),
+    session_pb2.GetPresenceRequest(user_ids=["bob"]),
+]
+
+
+class Served(NamedTuple):
+    node: FakeNode
+    calls: calls.Calls
+    caller: Caller
+    address: str
+
+    async def ask(self, request: Message) -> Any:
+        try:
+            return await self.caller.call(METHODS[type(request)], request)
+        except KvraftError as error:
+            return error.reason, error.applied, type(error), str(error)
+
+    async def together(self, *requests: Message) -> list[Any]:
+        """Behind one that leaves alone."""
+        return (await asyncio.gather(*map(self.ask, (ALL, *requests))))[1:]
+
+
+async def until(holds: Callable[[], object]) -> None:
+    async with asyncio.timeout(20):
+        while True:
+            await asyncio.sleep(0)
+            if holds():
+                return
+
+
+@asynccontextmanager
+async def serving(token: str = "", reader_timeout_s: float = 30.0) -> AsyncIterator[Served]:
+    server, node = grpc.aio.server(), FakeNode()
+    port = client_port(server, node, reader_timeout_s=reader_timeout_s)
+    address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    await server.start()
+    backend = Backend(address, None, 20.0)
+    try:
+        yield Served(node, port.gate.calls, await backend.caller(token), address)
+    finally:
+        await backend.close()
+        await server.stop(None)
+
+
+@pytest.mark.parametrize(
+    ("token", "refusal"),
+    [("", "IDEMPOTENCY_KEY_REUSED"), ("viewer", "FORBIDDEN"), ("nobody", "CREDENTIALS_INVALID")],
+)
+def test_each_has_its_own_answer_rights_and_failure(token: str, refusal: str) -> None:
+    rights = {
+        keys.AUTH: row_pb2.AuthRow(enabled=bool(token), revision=1),
+        keys.principal_key("ann"): auth_pb2.Principal(name="ann", roles=["viewer"]),
+        keys.token_key(sha256(b"viewer").digest()): auth_pb2.Token(principal="ann"),
+    }
+
+    async def story() -> None:
+        async with serving(token) as served:
+            for row_key, row in rights.items():
+                served.node.state.put(row_key, row.SerializeToString(), None)
+            batches = served.calls.meters.calls["BatchCall"]
+            alone = [await served.ask(request) for request in ASKED]
+            assert alone[1][:2] == (refusal, "no")
+            assert not batches.ended
+            assert await served.together(*ASKED * 20) == alone * 20
+            assert batches.under_way + batches.ended.total() == 2
+
+    asyncio.run(story())
+
+
+def test_a_slow_one_holds_nobody_up_and_is_in_doubt_if_its_batch_ends(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story() -> None:
+        async with serving() as served:
+            monkeypatch.setattr(served.node, "write", lambda *_, **__: asyncio.Future())
+            numbered = kv_pb2.PutRequest(key=b"a", request_id={"client_id": 1, "sequence": 1})
+            first, slow, beside = (asyncio.create_task(served.ask(each)) for each in (ALL, numbered, ALL))
+            assert await first == await beside == await served.ask(ALL)
+            (batch,) = served.calls.streams
+            batch.refuse(RequestError.of(Reason.RIGHTS_CHANGED))  # which says "not applied"
+            assert (await slow)[:2] == ("CONNECTION_LOST", "unknown")
+            await until(lambda: served.calls.under_way.taken == 0)
+
+    asyncio.run(story())
+
+
+def test_large_answers_count_and_those_that_have_room_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(calls, "ANSWER_BYTES_MAX", 24 << 20)
+
+    async def story() -> None:
+        async with serving() as served:
+            await served.ask(kv_pb2.PutRequest(key=b"a", value=bytes(1 << 20)))
+            told = await served.together(*[ALL] * 40)
+            assert {each[0] for each in told if isinstance(each, tuple)} == {"OVERLOADED"}
+            assert sum(isinstance(each, kv_pb2.RangeResponse) for each in told) >= 5
+
+    asyncio.run(story())
+
+
+def test_a_batch_holds_unary_calls_of_the_contract_and_not_too_many() -> None:
+    async def story() -> None:
+        async with serving() as served, grpc.aio.insecure_channel(served.address) as channel:
+
+            async def codes(*paths: str) -> list[int]:
+                request = pipeline_pb2.BatchCallRequest(calls=[{"method": p, "request": b"?"} for p in paths])
+                call = pipeline_pb2_grpc.PipelineServiceStub(channel).BatchCall(request)
+                answers = [each async for response in call for each in response.answers]
+                return [status_pb2.Status.FromString(each.status).code for each in answers]
+
+            strange = "", "/kvraft.v1.PipelineService/BatchCall", "/grpc.health.v1.Health/Check"
+            assert await codes(*strange) == [code_pb2.UNIMPLEMENTED] * 3
+            assert await codes("/kvraft.v1.KvService/Get") == [code_pb2.INVALID_ARGUMENT]
+            for count in (0, BATCH_CALL_MAX + 1):
+                with pytest.raises(grpc.aio.AioRpcError, match="1 to 128 are allowed"):
+                    await codes(*[""] * count)
+
+    asyncio.run(story())
+
+
+def test_what_is_not_read_counts_for_as_long_as_grpc_has_it() -> None:
+    request = pipeline_pb2.BatchCallRequest(calls=[{"method": "/kvraft.v1.KvService/Range"}])
+
+    async def story() -> None:
+        async with serving(reader_timeout_s=0.01) as served:
+            await served.ask(kv_pb2.PutRequest(key=b"a", value=bytes(1 << 20)))
+            with http2.Connection(served.address, window_bytes=0) as connection:
+                connection.open("/kvraft.v1.PipelineService/BatchCall", request.SerializeToString())
+                await until(lambda: served.calls.answer_bytes.taken)
+                await asyncio.sleep(0.1)  # by the same clock as the handler, which has given up then
+                assert served.calls.answer_bytes.taken > 1 << 20
+            await until(lambda: not served.calls.answer_bytes.taken)
+
+    asyncio.run(story())
+
+
+def test_the_longest_deadline_harms_nobody() -> None:
+    async def story() -> None:
+        async with serving() as served, asyncio.timeout(20):
+            longest_s = timeout_s({b"grpc-timeout": b"99999999H"})
+            await asyncio.gather(*(served.caller.call(METHODS[type(ALL)], ALL, longest_s) for _ in range(3)))
+
+    asyncio.run(story())

@@ -1,0 +1,70 @@
+"""What a gateway lets its callers ask for."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from kvraft.client.errors import PermissionDenied, ResourceExhausted
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.policy import Policy, read_policy
+from tests.docs.blocks import ROOT, blocks_of
+
+
+def test_a_caller_is_let_in_as_the_policy_says() -> None:
+    async def story() -> None:
+        policy = Policy(methods=("Get", "Watch"), requests_per_second=1, streams_max=1)
+        backend = Backend("127.0.0.1:1", None, 1.0, policy)
+        with pytest.raises(PermissionDenied, match="does not serve Put"):
+            await backend.caller("ann", "Put")
+        ann = await backend.caller("ann", "Get")
+        with ann.waiting(), pytest.raises(ResourceExhausted, match="1 streams"), ann.waiting():
+            pass
+        await backend.caller("ann", "Get")  # a bucket may be left with less than nothing, once
+        with pytest.raises(ResourceExhausted) as refused:
+            await backend.caller("ann", "Get")
+        assert refused.value.reason == "RATE_LIMITED"
+        await backend.caller("ann", "")
+        await backend.caller("bob", "Get")
+        await backend.close()
+
+    asyncio.run(story())
+
+
+def test_a_file_is_read(tmp_path: Path) -> None:
+    path = tmp_path / "policy.toml"
+    (example,) = [block.code for block in blocks_of(ROOT / "docs" / "rest.md") if block.language == "toml"]
+    path.write_text(example)
+    assert read_policy(path) == Policy(
+        methods=("SendMessage", "PullMessages", "AcknowledgeMessages"),
+        requests_per_second=50,
+        streams_max=5,
+        request_bytes_max=65_536,
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("method = []", "there is no method"),
+        ('methods = ["Fetch"]', "the contract has no Fetch"),
+        ('methods = "Get"', "methods is a list"),
+        ("streams_max = 0", "streams_max is a number from 1 on"),
+        ("streams_max = true", "streams_max is a number from 1 on"),
+        ("streams_max", "Expected '='"),
+    ],
+)
+def test_a_mistake_is_named(tmp_path: Path, text: str, problem: str) -> None:
+    path = tmp_path / "policy.toml"
+    path.write_text(text)
+    with pytest.raises(ValueError, match=problem):
+        read_policy(path)
+
+
+@pytest.mark.parametrize("policy", [Policy(methods=("Get", "BatchCall")), Policy(requests_per_second=2)])
+def test_calls_cannot_hide_in_a_batch(policy: Policy) -> None:
+    Policy().allowance().take("BatchCall")
+    with pytest.raises(PermissionDenied):
+        policy.allowance().take("BatchCall")

@@ -1,0 +1,80 @@
+"""What pages, alerts and dashboards say of metrics is true."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from kvraft.api.reasons import Reason
+from kvraft.gateway.metrics import METRICS as OF_GATEWAYS
+from kvraft.metrics.table import Kind
+from kvraft.server.ops.metrics import METRICS as OF_NODES
+from tests.docs import metrics_page
+from tests.docs.blocks import ROOT
+
+METRICS = [*OF_NODES, *OF_GATEWAYS]
+RULES = ROOT / "deploy" / "prometheus" / "kvraft.rules.yml"
+CASES = RULES.with_name("kvraft.test.yml")
+DASHBOARD = ROOT / "deploy" / "grafana" / "kvraft.json"
+RUNBOOK = ROOT / "docs" / "monitoring.md"
+ALERTS = re.findall(r"^ +- alert: (\w+)$", RULES.read_text(), re.MULTILINE)
+
+
+def test_the_page_of_metrics_is_current() -> None:
+    assert metrics_page.PATH.read_text() == metrics_page.page(), "run `make docs`"
+
+
+def test_metrics_are_named_as_prometheus_wants_them() -> None:
+    names = [metric.name for metric in METRICS]
+    assert len(set(names)) == len(names)
+    for metric in METRICS:
+        assert re.fullmatch(r"kvraft_[a-z_]+", metric.name), metric.name
+        assert metric.name.endswith("_total") == (metric.kind is Kind.COUNTER), metric.name
+        assert re.fullmatch(r"[^|\n]+\.", metric.meaning), metric.name
+
+
+@pytest.mark.parametrize("path", [RULES, CASES, DASHBOARD, RUNBOOK], ids=lambda path: path.name)
+def test_who_uses_a_metric_uses_one_that_exists(path: Path) -> None:
+    names = {metric.name for metric in METRICS}
+    names |= {f"{metric.name}_bucket" for metric in METRICS if metric.kind is Kind.HISTOGRAM}
+    used = set(re.findall(r"\bkvraft_[a-z_]+\b", path.read_text()))
+    assert used
+    assert used - names == set()
+
+
+def test_alerts_go_by_reasons_that_exist() -> None:
+    (reasons,) = re.findall(r'reason=~"([A-Z_|]+)"', RULES.read_text())
+    assert set(reasons.split("|")) - set(Reason.__members__) == set()
+
+
+@pytest.mark.parametrize("alert", ALERTS)
+def test_an_alert_is_tried_and_says_what_to_do(alert: str) -> None:
+    assert len(re.findall(rf"alertname: {alert}\n +exp_alerts", CASES.read_text())) >= 1
+    (section,) = re.findall(
+        rf"alert: {alert}\n(?:.+\n)+? +runbook: docs/monitoring\.md#(\w+)\n", RULES.read_text()
+    )
+    headings = {heading.lower() for heading in re.findall(r"^### (\w+)$", RUNBOOK.read_text(), re.MULTILINE)}
+    assert section in headings
+
+
+def test_each_panel_asks_for_something() -> None:
+    panels = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["type"] != "row"]
+    assert panels
+    assert [panel["title"] for panel in panels if not panel["targets"]] == []
+
+
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed (Debian: prometheus)")
+def test_alerts_come_when_they_must_and_not_before() -> None:
+    ran = subprocess.run(
+        ["promtool", "test", "rules", CASES.name],
+        cwd=CASES.parent,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert ran.returncode == 0, ran.stdout + ran.stderr

@@ -1,0 +1,180 @@
+"""What one node does for the backups of its cluster, and what it tells of them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from kvraft.api.errors import RequestError
+from kvraft.backup.retention import Retention
+from kvraft.backup.schedule import DONE
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine import leases
+from kvraft.raft.configuration import Configuration
+from kvraft.server.scheduled_backups import BackupSettings, ScheduledBackups
+from kvraft.storage.interfaces import Identity
+from tests.unit.rpc.fake_node import FakeNode
+
+DAY = timedelta(days=1)
+LAST = Retention(last=1, daily=0, weekly=0)
+NOW = datetime(2026, 12, 20, tzinfo=UTC)
+IDENTITY = Identity(
+    cluster_id=1, cluster_name="chat", node_id=1, incarnation=1, founders=Configuration.of((1,))
+)
+
+
+class Story:
+    """A node with a directory for backups."""
+
+    def __init__(self, tmp_path: Path, command: str = "", keep: Retention = LAST) -> None:
+        self.folder, self.scratch = tmp_path / "backups", tmp_path / "rehearsal"
+        self.folder.mkdir()
+        self.node = FakeNode()
+        self.node.wall_ms = int(NOW.timestamp() * 1_000)
+        settings = BackupSettings(
+            directory=self.folder,
+            interval=DAY,
+            retention=keep,
+            key_file=None,
+            command=command,
+            scratch=self.scratch,
+        )
+        self.backups = ScheduledBackups(self.node, IDENTITY, settings, fits_copy=lambda: True)
+        self.erased: list[int] = []
+        """The revisions of erasures."""
+
+    @property
+    def files(self) -> list[str]:
+        return sorted(path.name for path in self.folder.iterdir())
+
+    async def erase(self, user_id: str) -> None:
+        device = {"user_id": user_id, "device_id": "phone"}
+        await self.write(command_pb2.Command(user_data={"register_device": device}))
+        await self.write(command_pb2.Command(user_data={"erase_user": {"user_id": user_id}}))
+        self.erased.append(self.node.revision)
+
+    async def expire(self) -> None:
+        """What a leader does about leases that are past their time."""
+        due = leases.due(self.node.state, self.node.wall_ms)
+        await self.write(command_pb2.Command(expire={"term": 1, "lease_ids": due}))
+
+    async def made_elsewhere(self) -> None:
+        """What a node does that has just made a backup."""
+        with contextlib.suppress(RequestError):
+            await self.write(command_pb2.Command(revoke_lease={"lease_id": DONE}))
+        await self.write(command_pb2.Command(grant_lease={"lease_id": DONE, "ttl_ms": 1_000_000}))
+
+    async def write(self, command: command_pb2.Command) -> None:
+        await self.node.write(command.SerializeToString(), grows_state=True)
+
+
+def test_the_one_just_made_stays_whatever_a_clock_has_left(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        (at.folder / "chat-20300101T000000Z.kvraft").touch()
+        (at.folder / "chat-20261201T000000Z.kvraft").touch()
+        await at.backups.look()
+        assert at.files == ["chat-20261220T000000Z.kvraft", "chat-20300101T000000Z.kvraft"]
+        assert (at.backups.done, at.backups.failures) == (NOW, 0)
+
+    asyncio.run(story())
+
+
+def test_a_cluster_that_has_just_begun_deletes_nothing(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        left = [f"chat-202612{day}T000000Z.kvraft" for day in (17, 18, 19)]
+        for name in left:
+            (at.folder / name).touch()
+        at.node.leader_id = None
+        await at.backups.look()
+        at.node.lead()  # leaves it to others at first
+        await at.backups.look()
+        assert at.files == left
+
+    asyncio.run(story())
+
+
+def test_for_each_backup_that_is_made_somewhere_one_that_is_too_old_goes_here(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path, keep=Retention(last=3, daily=0, weekly=0))
+        old = [f"chat-202601{day}T000000Z.kvraft" for day in (11, 12)]
+        for name in old:
+            (at.folder / name).touch()
+        left = []
+        for _ in range(3):
+            await at.made_elsewhere()
+            for _ in range(2):
+                await at.backups.look()
+            left.append(at.files)
+            at.node.wall_ms += 1_000
+        assert left == [old, old[1:], []]
+
+    asyncio.run(story())
+
+
+def test_what_another_cluster_makes_stays(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        for name in ("chat-eu", "chat"):
+            (at.folder / f"{name}-20261220T000000Z.kvraft.part").touch()
+        at.node.wall_ms += 1_000
+        await at.backups.look()
+        assert at.files == ["chat-20261220T000001Z.kvraft", "chat-eu-20261220T000000Z.kvraft.part"]
+
+    asyncio.run(story())
+
+
+def test_a_backup_counts_when_it_has_passed_every_step(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path, command="false")
+        at.scratch.touch()
+        for failures in (1, 2):
+            await at.backups.look()
+            assert (at.backups.done, at.backups.failures, len(at.files)) == (None, failures, 1)
+            at.node.wall_ms += 400_000
+            await at.expire()
+        at.scratch.unlink()
+        await at.backups.look()
+        assert (at.backups.done, at.backups.failures) == (None, 3), "it could be loaded, and not be handed on"
+
+    asyncio.run(story())
+
+
+def test_a_directory_that_is_not_there_is_told(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        at.folder.rmdir()
+        await at.backups.look()
+        assert at.backups.done is None
+        assert at.backups.failures > 0
+        at.folder.mkdir()
+        at.node.wall_ms += 400_000
+        await at.expire()
+        await at.backups.look()
+        assert at.backups.done is not None
+
+    asyncio.run(story())
+
+
+def test_a_follower_keeps_the_list_of_erased_users_and_hands_it_on(tmp_path: Path) -> None:
+    async def story() -> None:
+        taken = tmp_path / "taken"
+        taken.mkdir()
+        at = Story(tmp_path, command=f"cp --target-directory {taken}")
+        await at.erase("dora")
+        await at.backups.look()
+        await at.erase("eve")
+        await at.backups.look()
+        for folder in (taken, at.folder):
+            lines = (folder / "chat-erasures.jsonl").read_text().splitlines()
+            assert [json.loads(line)["revision"] for line in lines] == at.erased
+
+        (at.folder / "chat-erasures.jsonl").unlink()  # another disk is there now
+        await at.backups.look()
+        assert (at.folder / "chat-erasures.jsonl").read_text().splitlines() == lines
+
+    asyncio.run(story())
