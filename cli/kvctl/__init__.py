@@ -6,7 +6,7 @@ message and an exit code (`failure`, `exit_codes`). A file of `commands` decodes
 the answer itself as JSON (`objects`), or the text that the command says instead.
 
 The client library, gRPC and rich are imported where they are first needed, so that help and completion come
-at once. docs/kvctl.md is the manual.
+at once. docs/reference/kvctl.md is the manual.
 
 Of the command line itself: `settings` are the global options, `groups` find commands, also by the names that
 other tools have for them (`aliases`); `signals` and `streams` are what surrounds a process, `children` the

@@ -1,4 +1,4 @@
-"""Keys and values as lines of a file: what `export` writes and `import` reads (docs/kvctl.md)."""
+"""Keys and values as lines of a file: what `export` writes and `import` reads (docs/reference/kvctl.md)."""
 
 from __future__ import annotations
 

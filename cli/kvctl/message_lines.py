@@ -1,4 +1,4 @@
-"""Messages as lines of a file: what `msg import` reads and `msg export` writes (docs/kvctl.md)."""
+"""Messages as lines of a file: what `msg import` reads and `msg export` writes (docs/reference/kvctl.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-# Envoy before a cluster: gRPC to the nodes, call by call, and HTTP to the gateways (docs/load-balancers.md).
+# Envoy before a cluster: gRPC to the nodes, call by call, and HTTP to the gateways (docs/operating/load-balancers.md).
 static_resources:
   listeners:
     - name: grpc

@@ -1,4 +1,4 @@
-# Prometheus alerts. Runbooks are in docs/monitoring.md, tests in kvraft.test.yml.
+# Prometheus alerts. Runbooks are in docs/operating/monitoring.md, tests in kvraft.test.yml.
 # Expressions group by `job`: use one scrape job per cluster.
 groups:
   - name: kvraft
@@ -12,7 +12,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ with $labels.job }}{{ . }}: {{ end }}no kvraft node is being scraped."
-          runbook: docs/monitoring.md#kvraftnotscraped
+          runbook: docs/operating/monitoring.md#kvraftnotscraped
 
       - alert: KvraftNoLeader
         expr: max by (job) (kvraft_raft_has_leader) == 0
@@ -20,7 +20,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: the cluster has no leader and rejects writes."
-          runbook: docs/monitoring.md#kvraftnoleader
+          runbook: docs/operating/monitoring.md#kvraftnoleader
 
       - alert: KvraftMajorityAtRisk
         expr: |
@@ -30,7 +30,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: one more node failure will cause quorum loss."
-          runbook: docs/monitoring.md#kvraftmajorityatrisk
+          runbook: docs/operating/monitoring.md#kvraftmajorityatrisk
 
       - alert: KvraftMemberDown
         expr: kvraft_raft_member_active == 0
@@ -38,14 +38,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the leader cannot reach node {{ $labels.member }}."
-          runbook: docs/monitoring.md#kvraftmemberdown
+          runbook: docs/operating/monitoring.md#kvraftmemberdown
 
       - alert: KvraftElections
         expr: max by (job) (changes(kvraft_raft_term[10m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} elections in ten minutes."
-          runbook: docs/monitoring.md#kvraftelections
+          runbook: docs/operating/monitoring.md#kvraftelections
 
       - alert: KvraftNodeBehind
         expr: max by (job) (kvraft_raft_commit_index) - on (job) group_right () kvraft_raft_applied_index > 10000
@@ -53,14 +53,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} lags by {{ $value }} entries."
-          runbook: docs/monitoring.md#kvraftnodebehind
+          runbook: docs/operating/monitoring.md#kvraftnodebehind
 
       - alert: KvraftAlarm
         expr: max by (job, kind, member) (kvraft_alarm{kind=~"diverged|no-space"}) == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member }}."
-          runbook: docs/monitoring.md#kvraftalarm
+          runbook: docs/operating/monitoring.md#kvraftalarm
 
       - alert: KvraftWarning
         expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured"}) == 1
@@ -68,7 +68,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member }}."
-          runbook: docs/monitoring.md#kvraftalarm
+          runbook: docs/operating/monitoring.md#kvraftalarm
 
       - alert: KvraftDiskFullSoon
         expr: predict_linear(kvraft_disk_free_bytes[1h], 4 * 3600) < kvraft_disk_reserve_bytes
@@ -76,7 +76,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is predicted to run out of disk space within 4 hours."
-          runbook: docs/monitoring.md#kvraftdiskfullsoon
+          runbook: docs/operating/monitoring.md#kvraftdiskfullsoon
 
       - alert: KvraftDiskSlow
         expr: histogram_quantile(0.99, rate(kvraft_log_write_seconds_bucket[5m])) > 0.1
@@ -84,7 +84,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: p99 log write latency is {{ $value | humanizeDuration }}."
-          runbook: docs/monitoring.md#kvraftdiskslow
+          runbook: docs/operating/monitoring.md#kvraftdiskslow
 
       - alert: KvraftLoopLate
         expr: histogram_quantile(0.99, rate(kvraft_loop_lag_seconds_bucket[5m])) > 0.25
@@ -92,7 +92,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: p99 event loop lag is {{ $value | humanizeDuration }}."
-          runbook: docs/monitoring.md#kvraftlooplate
+          runbook: docs/operating/monitoring.md#kvraftlooplate
 
       - alert: KvraftCallsFail
         expr: |
@@ -102,7 +102,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of requests fail with server-side errors."
-          runbook: docs/monitoring.md#kvraftcallsfail
+          runbook: docs/operating/monitoring.md#kvraftcallsfail
 
       - alert: KvraftBackupOld
         expr: >-
@@ -114,7 +114,7 @@ groups:
           summary: >-
             {{ $labels.job }}: {{ if gt $value 1e9 }}no backup has succeeded yet.{{ else
             }}the last backup was made {{ $value | humanizeDuration }} ago.{{ end }}
-          runbook: docs/monitoring.md#kvraftbackupold
+          runbook: docs/operating/monitoring.md#kvraftbackupold
 
       # The last 20% of the lifetime, at most 14 days.
       - alert: KvraftCertificateEnds
@@ -125,7 +125,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the certificate for {{ $labels.link }} expires in {{ $value | humanizeDuration }}."
-          runbook: docs/monitoring.md#kvraftcertificateends
+          runbook: docs/operating/monitoring.md#kvraftcertificateends
 
       - alert: KvraftVersionsMixed
         expr: count by (job) (count by (job, version) (kvraft_build_info)) > 1
@@ -133,4 +133,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: nodes have run different versions for over a day."
-          runbook: docs/monitoring.md#kvraftversionsmixed
+          runbook: docs/operating/monitoring.md#kvraftversionsmixed

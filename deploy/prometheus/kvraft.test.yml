@@ -50,7 +50,7 @@ tests:
         alertname: KvraftNotScraped
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: no kvraft node is being scraped., runbook: docs/monitoring.md#kvraftnotscraped}
+            exp_annotations: {summary: no kvraft node is being scraped., runbook: docs/operating/monitoring.md#kvraftnotscraped}
 
   - name: one of two clusters is dead, for days
     interval: 1m
@@ -67,7 +67,7 @@ tests:
           - exp_labels: {severity: critical, job: mail}
             exp_annotations:
               summary: "mail: no kvraft node is being scraped."
-              runbook: docs/monitoring.md#kvraftnotscraped
+              runbook: docs/operating/monitoring.md#kvraftnotscraped
       - {eval_time: 4000m, alertname: KvraftNotScraped, exp_alerts: *mail}
 
   - name: quorum loss
@@ -82,7 +82,7 @@ tests:
           - exp_labels: {severity: critical, job: chat}
             exp_annotations:
               summary: "chat: the cluster has no leader and rejects writes."
-              runbook: docs/monitoring.md#kvraftnoleader
+              runbook: docs/operating/monitoring.md#kvraftnoleader
 
   - name: one of three is down, with stale series from the previous leader
     interval: 1m
@@ -98,14 +98,14 @@ tests:
           - exp_labels: {severity: critical, job: chat, instance: a}
             exp_annotations:
               summary: "chat: one more node failure will cause quorum loss."
-              runbook: docs/monitoring.md#kvraftmajorityatrisk
+              runbook: docs/operating/monitoring.md#kvraftmajorityatrisk
       - eval_time: 6m
         alertname: KvraftMemberDown
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a, member: "2"}
             exp_annotations:
               summary: "chat: the leader cannot reach node 2."
-              runbook: docs/monitoring.md#kvraftmemberdown
+              runbook: docs/operating/monitoring.md#kvraftmemberdown
 
   - name: one of five is down
     interval: 1m
@@ -143,64 +143,64 @@ tests:
         alertname: KvraftElections
         exp_alerts:
           - exp_labels: {severity: warning, job: chat}
-            exp_annotations: {summary: "chat: 10 elections in ten minutes.", runbook: docs/monitoring.md#kvraftelections}
+            exp_annotations: {summary: "chat: 10 elections in ten minutes.", runbook: docs/operating/monitoring.md#kvraftelections}
       - eval_time: 12m
         alertname: KvraftNodeBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: b}
-            exp_annotations: {summary: b lags by 20000 entries., runbook: docs/monitoring.md#kvraftnodebehind}
+            exp_annotations: {summary: b lags by 20000 entries., runbook: docs/operating/monitoring.md#kvraftnodebehind}
       - eval_time: 1m
         alertname: KvraftAlarm
         exp_alerts:
           - exp_labels: {severity: critical, job: chat, kind: no-space, member: "2"}
-            exp_annotations: {summary: "chat: alarm no-space on node 2.", runbook: docs/monitoring.md#kvraftalarm}
+            exp_annotations: {summary: "chat: alarm no-space on node 2.", runbook: docs/operating/monitoring.md#kvraftalarm}
       - eval_time: 6m
         alertname: KvraftWarning
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, kind: clock-skew, member: "3"}
-            exp_annotations: {summary: "chat: alarm clock-skew on node 3.", runbook: docs/monitoring.md#kvraftalarm}
+            exp_annotations: {summary: "chat: alarm clock-skew on node 3.", runbook: docs/operating/monitoring.md#kvraftalarm}
       - eval_time: 30m
         alertname: KvraftDiskFullSoon
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a}
             exp_annotations:
               summary: a is predicted to run out of disk space within 4 hours.
-              runbook: docs/monitoring.md#kvraftdiskfullsoon
+              runbook: docs/operating/monitoring.md#kvraftdiskfullsoon
       - eval_time: 20m
         alertname: KvraftDiskSlow
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a}
             exp_annotations:
               summary: "a: p99 log write latency is 243.2ms."
-              runbook: docs/monitoring.md#kvraftdiskslow
+              runbook: docs/operating/monitoring.md#kvraftdiskslow
       - eval_time: 20m
         alertname: KvraftLoopLate
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a}
             exp_annotations:
               summary: "a: p99 event loop lag is 955.4ms."
-              runbook: docs/monitoring.md#kvraftlooplate
+              runbook: docs/operating/monitoring.md#kvraftlooplate
       - eval_time: 20m
         alertname: KvraftCallsFail
         exp_alerts:
           - exp_labels: {severity: critical, job: chat}
             exp_annotations:
               summary: "chat: 6% of requests fail with server-side errors."
-              runbook: docs/monitoring.md#kvraftcallsfail
+              runbook: docs/operating/monitoring.md#kvraftcallsfail
       - eval_time: 10m
         alertname: KvraftCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: chat, instance: a, link: peers}
             exp_annotations:
               summary: "a: the certificate for peers expires in 10d 0h 0m 0s."
-              runbook: docs/monitoring.md#kvraftcertificateends
+              runbook: docs/operating/monitoring.md#kvraftcertificateends
       - eval_time: 1442m
         alertname: KvraftVersionsMixed
         exp_alerts:
           - exp_labels: {severity: warning, job: chat}
             exp_annotations:
               summary: "chat: nodes have run different versions for over a day."
-              runbook: docs/monitoring.md#kvraftversionsmixed
+              runbook: docs/operating/monitoring.md#kvraftversionsmixed
 
   - name: backups are not made any more
     interval: 1m
@@ -215,7 +215,7 @@ tests:
           - exp_labels: {severity: warning, job: chat}
             exp_annotations:
               summary: "chat: the last backup was made 2h 20m 0s ago."
-              runbook: docs/monitoring.md#kvraftbackupold
+              runbook: docs/operating/monitoring.md#kvraftbackupold
 
   - name: no backup has succeeded yet, since the directory was never mounted (0 is long ago, but not for promtool)
     interval: 1m
@@ -229,7 +229,7 @@ tests:
           - exp_labels: {severity: warning, job: chat}
             exp_annotations:
               summary: "chat: no backup has succeeded yet."
-              runbook: docs/monitoring.md#kvraftbackupold
+              runbook: docs/operating/monitoring.md#kvraftbackupold
 
   - name: a 1-hour certificate
     interval: 5m
@@ -244,4 +244,4 @@ tests:
           - exp_labels: {severity: warning, job: chat, instance: a, link: peers}
             exp_annotations:
               summary: "a: the certificate for peers expires in 10m 0s."
-              runbook: docs/monitoring.md#kvraftcertificateends
+              runbook: docs/operating/monitoring.md#kvraftcertificateends

@@ -1,4 +1,5 @@
-"""Every reason for which a call can fail: one table for nodes, the client library, kvctl and docs/errors.md.
+"""Every reason for which a call can fail: one table for nodes, the client library, kvctl and
+docs/reference/errors.md.
 
 A reason travels by its name, in `google.rpc.ErrorInfo`, and is stored by its number, with the answers that
 wait for clients to ask again. Names and numbers are never given a second meaning.

@@ -121,8 +121,8 @@ class LeaseLost(KvraftError):
 
 
 class RefusedError(KvraftError):
-    """The state did not allow it: `reason` says what (docs/errors.md). Nothing was applied, and the same call
-    will fail again until the state is another."""
+    """The state did not allow it: `reason` says what (docs/reference/errors.md). Nothing was applied, and the
+    same call will fail again until the state is another."""
 
     def __init__(self, message: str, *, reason: str, applied: Applied = "no") -> None:
         super().__init__(message, reason=reason, applied=applied)

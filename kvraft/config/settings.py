@@ -1,7 +1,7 @@
 """What a node is told: a TOML file, then KVRAFT_* variables, then flags, the later one winning.
 
 Every value is checked where it enters, so that an error can say where it was found; what concerns
-several values is checked at the end. docs/operations.md lists every key.
+several values is checked at the end. docs/operating/operations.md lists every key.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """etcd's protocol in front of a cluster: etcdctl, Go's clientv3, jetcd and others work as they are.
 
 It keeps nothing: any number of processes may stand in front of any nodes. Who calls shows their own
-credentials, which go through. docs/etcd.md says what is different from etcd.
+credentials, which go through. docs/clients/etcd.md says what is different from etcd.
 
     v3           etcd's contract, as far as it is served
     server       which function answers which RPC; read this first

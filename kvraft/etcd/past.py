@@ -1,7 +1,8 @@
 """What keys held at a revision that is past.
 
 kvraft keeps no old revisions, but what was changed and what was there before, as long as watches can go back
-(docs/watch.md). So whoever wants to know reads the keys as they are, and undoes what has changed since then.
+(docs/guides/watch.md). So whoever wants to know reads the keys as they are, and undoes what has changed since
+then.
 """
 
 from __future__ import annotations

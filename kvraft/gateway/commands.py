@@ -22,7 +22,7 @@ from kvraft.tls.files import TlsError
 @click.option(
     "--policy-file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Limits what callers may ask for: docs/rest.md.",
+    help="Limits what callers may ask for: docs/clients/rest.md.",
 )
 @click.option(
     "--cache",

@@ -1,5 +1,5 @@
 # How the contract looks over HTTP: google.api.Http rules in a file of their own, so that clients generated from
-# protos/ need nothing of Google's. grpc-gateway takes it as --grpc_api_configuration. docs/rest.md explains it.
+# protos/ need nothing of Google's. grpc-gateway takes it as --grpc_api_configuration. docs/clients/rest.md explains it.
 type: google.api.Service
 config_version: 3
 http:

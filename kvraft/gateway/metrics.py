@@ -1,5 +1,5 @@
 """What is counted of requests, and the table by which it is read: a new metric is a new row here, and
-docs/metrics.md follows (`make docs`)."""
+docs/reference/metrics.md follows (`make docs`)."""
 
 from __future__ import annotations
 

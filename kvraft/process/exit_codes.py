@@ -1,4 +1,4 @@
-"""How `kvraft serve` ends, for supervisors and scripts; docs/operations.md says what to do then."""
+"""How `kvraft serve` ends, for supervisors and scripts; docs/operating/operations.md says what to do then."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Error mapping for every route.
 
-`problem_of` turns any exception into what a caller may see: a reason (docs/errors.md), whether a write may
-have been applied, and a message without node addresses. REST, SSE and WebSocket send it as RFC 9457 JSON;
-`as_node` converts it for gRPC and Connect.
+`problem_of` turns any exception into what a caller may see: a reason (docs/reference/errors.md), whether a
+write may have been applied, and a message without node addresses. REST, SSE and WebSocket send it as RFC 9457
+JSON; `as_node` converts it for gRPC and Connect.
 """
 
 from __future__ import annotations

@@ -194,7 +194,7 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) begins with node {i
         text += f"""
 
 Tokens ended: {restored.ended_tokens}, since one may have been revoked. Where rights count nobody comes in
-without one: start node {identity.node_id} with `local_socket`, and make others there (docs/recovery.md)."""
+without one: start node {identity.node_id} with `local_socket`, and make others there (docs/operating/recovery.md)."""
     return text
 
 

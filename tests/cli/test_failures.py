@@ -128,7 +128,7 @@ def test_help_names_every_exit_code_and_every_command_gives_an_example(run: Run)
 
 
 def test_the_manual_names_every_exit_code_and_every_command() -> None:
-    manual = (Path(__file__).parents[2] / "docs" / "kvctl.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs" / "reference" / "kvctl.md").read_text()
     for code in ExitCode:
         assert f"\n| {int(code)} |" in manual
     for path, _ in commands():

@@ -284,8 +284,8 @@ def test_what_the_cluster_refuses_names_the_field(run: Run) -> None:
 
 
 def _documented(language: str) -> list[str]:
-    """What docs/transactions.md shows in this language."""
-    page = (Path(__file__).parents[2] / "docs" / "transactions.md").read_text()
+    """What docs/guides/transactions.md shows in this language."""
+    page = (Path(__file__).parents[2] / "docs" / "guides" / "transactions.md").read_text()
     return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
 
 

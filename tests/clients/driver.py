@@ -42,7 +42,7 @@ fails. A lease or a lock that is lost ends with the reason LEASE_LOST.
 library or, if it is `plain`, by a unary call of the generated code, all over one connection. Such a call is
 made again where it fails with UNAVAILABLE: a node refuses more than 1,024 at a time.
 
-docs/development.md says how a language is added.
+docs/internals/development.md says how a language is added.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The installation of docs/deploying.md on one host, for running the documented commands.
+"""The installation of docs/operating/deploying.md on one host, for running the documented commands.
 
 Each machine is a directory and a pair of loopback ports. `systemctl` is emulated, and commands that change
 the user or a file's owner are reduced to the current user.
@@ -26,7 +26,7 @@ _BASE_ENVIRONMENT = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']
 
 def documented(page: str, marker: str) -> str:
     """Returns the first code block of a page that contains `marker`."""
-    return next(block.code for block in blocks_of(ROOT / "docs" / page) if marker in block.code)
+    return next(block.code for block in blocks_of(ROOT / "docs" / "operating" / page) if marker in block.code)
 
 
 class Machines:

@@ -1,4 +1,4 @@
-"""An operator who does what docs/recovery.md says, word by word, on the machine of a node."""
+"""An operator who does what docs/operating/recovery.md says, word by word, on the machine of a node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def follow(
 ) -> None:
     """Types the commands of the block that has `runbook` in it, and compares what they print. `shown` says
     what stands for the names and addresses of the page."""
-    pages = blocks_of(ROOT / "docs" / "recovery.md")
+    pages = blocks_of(ROOT / "docs" / "operating" / "recovery.md")
     (code,) = (block.code for block in pages if block.language == "console" and runbook in block.code)
     for name, meant in {"/var/lib/kvraft": str(cluster.data_directory(node_id)), **shown}.items():
         code = code.replace(name, meant)

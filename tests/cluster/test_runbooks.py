@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def secured() -> Iterator[Machines]:
-    """A cluster secured as in docs/security.md. The shell has the admin token."""
+    """A cluster secured as in docs/operating/security.md. The shell has the admin token."""
     # pytest's temporary paths can be too long for a Unix socket.
     with TemporaryDirectory() as root, closing(Machines(Path(root))) as machines:
         machines.run(machines.follow(documented("security.md", "kvraft certs init")))

@@ -472,7 +472,7 @@ spec:
     rules:
     - alert: KvraftNotScraped
       annotations:
-        runbook: docs/monitoring.md#kvraftnotscraped
+        runbook: docs/operating/monitoring.md#kvraftnotscraped
         summary: '{{ with $labels.job }}{{ . }}: {{ end }}no kvraft node is being scraped.'
       expr: |
         count by (job) (last_over_time(kvraft_build_info[7d])) unless count by (job) (kvraft_build_info)
@@ -482,7 +482,7 @@ spec:
         severity: critical
     - alert: KvraftNoLeader
       annotations:
-        runbook: docs/monitoring.md#kvraftnoleader
+        runbook: docs/operating/monitoring.md#kvraftnoleader
         summary: '{{ $labels.job }}: the cluster has no leader and rejects writes.'
       expr: max by (job) (kvraft_raft_has_leader) == 0
       for: 1m
@@ -490,7 +490,7 @@ spec:
         severity: critical
     - alert: KvraftMajorityAtRisk
       annotations:
-        runbook: docs/monitoring.md#kvraftmajorityatrisk
+        runbook: docs/operating/monitoring.md#kvraftmajorityatrisk
         summary: '{{ $labels.job }}: one more node failure will cause quorum loss.'
       expr: |
         kvraft_raft_active_voters < kvraft_raft_voters
@@ -500,7 +500,7 @@ spec:
         severity: critical
     - alert: KvraftMemberDown
       annotations:
-        runbook: docs/monitoring.md#kvraftmemberdown
+        runbook: docs/operating/monitoring.md#kvraftmemberdown
         summary: '{{ $labels.job }}: the leader cannot reach node {{ $labels.member
           }}.'
       expr: kvraft_raft_member_active == 0
@@ -509,14 +509,14 @@ spec:
         severity: warning
     - alert: KvraftElections
       annotations:
-        runbook: docs/monitoring.md#kvraftelections
+        runbook: docs/operating/monitoring.md#kvraftelections
         summary: '{{ $labels.job }}: {{ $value }} elections in ten minutes.'
       expr: max by (job) (changes(kvraft_raft_term[10m])) > 3
       labels:
         severity: warning
     - alert: KvraftNodeBehind
       annotations:
-        runbook: docs/monitoring.md#kvraftnodebehind
+        runbook: docs/operating/monitoring.md#kvraftnodebehind
         summary: '{{ $labels.instance }} lags by {{ $value }} entries.'
       expr: max by (job) (kvraft_raft_commit_index) - on (job) group_right () kvraft_raft_applied_index
         > 10000
@@ -525,7 +525,7 @@ spec:
         severity: warning
     - alert: KvraftAlarm
       annotations:
-        runbook: docs/monitoring.md#kvraftalarm
+        runbook: docs/operating/monitoring.md#kvraftalarm
         summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
       expr: max by (job, kind, member) (kvraft_alarm{kind=~"diverged|no-space"}) ==
@@ -534,7 +534,7 @@ spec:
         severity: critical
     - alert: KvraftWarning
       annotations:
-        runbook: docs/monitoring.md#kvraftalarm
+        runbook: docs/operating/monitoring.md#kvraftalarm
         summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
       expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured"})
@@ -544,7 +544,7 @@ spec:
         severity: warning
     - alert: KvraftDiskFullSoon
       annotations:
-        runbook: docs/monitoring.md#kvraftdiskfullsoon
+        runbook: docs/operating/monitoring.md#kvraftdiskfullsoon
         summary: '{{ $labels.instance }} is predicted to run out of disk space within
           4 hours.'
       expr: predict_linear(kvraft_disk_free_bytes[1h], 4 * 3600) < kvraft_disk_reserve_bytes
@@ -553,7 +553,7 @@ spec:
         severity: warning
     - alert: KvraftDiskSlow
       annotations:
-        runbook: docs/monitoring.md#kvraftdiskslow
+        runbook: docs/operating/monitoring.md#kvraftdiskslow
         summary: '{{ $labels.instance }}: p99 log write latency is {{ $value | humanizeDuration
           }}.'
       expr: histogram_quantile(0.99, rate(kvraft_log_write_seconds_bucket[5m])) > 0.1
@@ -562,7 +562,7 @@ spec:
         severity: warning
     - alert: KvraftLoopLate
       annotations:
-        runbook: docs/monitoring.md#kvraftlooplate
+        runbook: docs/operating/monitoring.md#kvraftlooplate
         summary: '{{ $labels.instance }}: p99 event loop lag is {{ $value | humanizeDuration
           }}.'
       expr: histogram_quantile(0.99, rate(kvraft_loop_lag_seconds_bucket[5m])) > 0.25
@@ -571,7 +571,7 @@ spec:
         severity: warning
     - alert: KvraftCallsFail
       annotations:
-        runbook: docs/monitoring.md#kvraftcallsfail
+        runbook: docs/operating/monitoring.md#kvraftcallsfail
         summary: '{{ $labels.job }}: {{ $value | humanizePercentage }} of requests fail
           with server-side errors.'
       expr: |
@@ -582,7 +582,7 @@ spec:
         severity: critical
     - alert: KvraftBackupOld
       annotations:
-        runbook: docs/monitoring.md#kvraftbackupold
+        runbook: docs/operating/monitoring.md#kvraftbackupold
         summary: '{{ $labels.job }}: {{ if gt $value 1e9 }}no backup has succeeded yet.{{
           else }}the last backup was made {{ $value | humanizeDuration }} ago.{{ end
           }}'
@@ -593,7 +593,7 @@ spec:
         severity: warning
     - alert: KvraftCertificateEnds
       annotations:
-        runbook: docs/monitoring.md#kvraftcertificateends
+        runbook: docs/operating/monitoring.md#kvraftcertificateends
         summary: '{{ $labels.instance }}: the certificate for {{ $labels.link }} expires
           in {{ $value | humanizeDuration }}.'
       expr: |
@@ -604,7 +604,7 @@ spec:
         severity: warning
     - alert: KvraftVersionsMixed
       annotations:
-        runbook: docs/monitoring.md#kvraftversionsmixed
+        runbook: docs/operating/monitoring.md#kvraftversionsmixed
         summary: '{{ $labels.job }}: nodes have run different versions for over a day.'
       expr: count by (job) (count by (job, version) (kvraft_build_info)) > 1
       for: 1d

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 PROSE = frozenset({"text", "proto", "mermaid", "diff", "yaml"})
 """Languages of blocks that show something and are not code to be run."""
 _FENCE = re.compile(

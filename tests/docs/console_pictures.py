@@ -1,4 +1,4 @@
-"""python -m tests.docs.console_pictures    takes the pictures of docs/console.md, of a cluster at work"""
+"""python -m tests.docs.console_pictures    takes the pictures of docs/operating/console.md, of a cluster at work"""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def main() -> None:
             )
             page.goto("/")
             page.wait_for_timeout(WATCHED_MS)
-            page.screenshot(path=ROOT / "docs" / "console.png")
+            page.screenshot(path=ROOT / "docs" / "operating" / "console.png")
             page.emulate_media(color_scheme="dark")
             page.goto("/key?key=config/limits")
             value = page.get_by_label("Value")
@@ -50,7 +50,7 @@ def main() -> None:
             client.kv.put(b"config/limits", b'{"messages":150,"devices":6,"groups":["team","family"]}')
             page.get_by_role("button", name="Save").click()
             page.get_by_text("Somebody else").wait_for()
-            page.screenshot(path=ROOT / "docs" / "console-conflict.png")
+            page.screenshot(path=ROOT / "docs" / "operating" / "console-conflict.png")
         browser.close()
         stopped.set()
         for worker in workers:

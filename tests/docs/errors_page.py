@@ -1,4 +1,4 @@
-"""Writes docs/errors.md from `kvraft.api.reasons`: `make docs`."""
+"""Writes docs/reference/errors.md from `kvraft.api.reasons`: `make docs`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kvraft.client.wire.status import error_of_batch
 from kvraft.v1 import pipeline_pb2
 from tests.docs.blocks import ROOT
 
-PATH = ROOT / "docs" / "errors.md"
+PATH = ROOT / "docs" / "reference" / "errors.md"
 
 _HEAD = """\
 # Errors
@@ -39,7 +39,7 @@ the gRPC code. [`protos/errors.json`](../protos/errors.json) has the same for pr
 
 
 def page() -> str:
-    """Returns the text of docs/errors.md."""
+    """Returns the text of docs/reference/errors.md."""
     return _HEAD + "".join(f"| {' | '.join(_cells(reason))} |\n" for reason in Reason)
 
 

@@ -1,4 +1,5 @@
-"""Writes docs/metrics.md from `kvraft.server.ops.metrics` and `kvraft.gateway.metrics`: `make docs`."""
+"""Writes docs/reference/metrics.md from `kvraft.server.ops.metrics` and `kvraft.gateway.metrics`: `make
+docs`."""
 
 from __future__ import annotations
 
@@ -10,7 +11,7 @@ from kvraft.metrics.table import Metric
 from kvraft.server.ops.metrics import METRICS
 from tests.docs.blocks import ROOT
 
-PATH = ROOT / "docs" / "metrics.md"
+PATH = ROOT / "docs" / "reference" / "metrics.md"
 
 _HEAD = """\
 # Metrics
@@ -34,7 +35,7 @@ _TABLE = """\
 
 
 def page() -> str:
-    """Returns the text of docs/metrics.md."""
+    """Returns the text of docs/reference/metrics.md."""
     return _HEAD + _table(METRICS) + _OF_GATEWAYS + _table(OF_GATEWAYS)
 
 

@@ -46,7 +46,7 @@ _PROBLEM: Json = {
         "title": {"type": "string"},
         "status": {"type": "integer"},
         "detail": {"type": "string", "description": "What happened, and what to do."},
-        "reason": {"type": "string", "description": "See docs/errors.md."},
+        "reason": {"type": "string", "description": "See docs/reference/errors.md."},
         "applied": {"enum": ["no", "unknown"], "description": "Whether a write may have happened."},
         "violations": {"type": "object", "additionalProperties": {"type": "string"}},
     },

@@ -1,5 +1,5 @@
-"""A new write of user data takes what docs/development.md shows, and no more: it is added to a copy of the
-tree, where it works, and taken back."""
+"""A new write of user data takes what docs/internals/development.md shows, and no more: it is added to a copy
+of the tree, where it works, and taken back."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from tests.docs.blocks import ROOT, blocks_of
 
-PAGE = ROOT / "docs" / "development.md"
+PAGE = ROOT / "docs" / "internals" / "development.md"
 PATIENCE_S = 300.0
 PLACES = {"protos", "kvraft/machine", "kvraft/client"}
 COVERING = (

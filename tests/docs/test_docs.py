@@ -120,4 +120,8 @@ def anchors_of(page: Path) -> set[str]:
 
 def test_the_index_names_every_page() -> None:
     index = (ROOT / "docs" / "index.md").read_text()
-    assert [page.name for page in PAGES[1:] if f"({page.name}" not in index and page.name != "index.md"] == []
+    assert [
+        page.name
+        for page in PAGES[1:]
+        if f"({page.relative_to(ROOT / 'docs')}" not in index and page.name != "index.md"
+    ] == []

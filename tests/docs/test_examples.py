@@ -24,7 +24,7 @@ from kvraft.client import AlreadyExists, ContactUpdate, LeaseExists, Put, SyncCl
 from kvraft.testing import LocalCluster
 from tests.cli.command_tree import commands, groups, named
 
-MANUAL = Path(__file__).parents[2] / "docs" / "kvctl.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "kvctl.md"
 PATIENCE_S = 60
 USERS = ("ada", "alice", "bob", "carol", "cyd", "eve")
 GOES_ON = re.compile(r"kvctl (watch|elect|top$|session watch|lease keep-alive|msg receive .*--follow)\b")

@@ -1,4 +1,4 @@
-"""python -m tests.docs.trace_picture    draws docs/trace.svg: a send that a real cluster has just served"""
+"""python -m tests.docs.trace_picture    draws docs/operating/trace.svg: a send that a real cluster has just served"""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.cluster.collector import Span
 from tests.cluster.test_tracing import traced_send
 from tests.docs.blocks import ROOT
 
-PICTURE = ROOT / "docs" / "trace.svg"
+PICTURE = ROOT / "docs" / "operating" / "trace.svg"
 WIDTH, LEFT, ROW = 900, 240, 24
 COLOURS = {"client": "#6b7280", "node 1": "#2563eb", "node 2": "#059669", "node 3": "#d97706"}
 

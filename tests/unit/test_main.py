@@ -20,7 +20,7 @@ from kvraft.raft.configuration import Configuration
 from kvraft.storage.interfaces import Identity
 from kvraft.storage.log import SegmentedLog
 
-OPERATIONS = Path(__file__).parents[2] / "docs" / "operations.md"
+OPERATIONS = Path(__file__).parents[2] / "docs" / "operating" / "operations.md"
 
 
 def invoke(*words: str, env: dict[str, str] | None = None) -> Result:

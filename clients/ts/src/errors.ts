@@ -6,7 +6,7 @@ import type { PipelineError } from "./gen/kvraft/v1/pipeline_pb.js";
 import { ACTIONS } from "./gen/reasons.js";
 
 /**
- * Why a call failed: one of the reasons of the nodes (docs/errors.md), or one of these.
+ * Why a call failed: one of the reasons of the nodes (docs/reference/errors.md), or one of these.
  *
  * - `LEASE_LOST`: a lease has ended, or may have, and with it what it was needed for.
  * - `CLOSED`: the client is closed.

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/operating/kubernetes.md.
 
 image:
   # There is no public image yet: build deploy/container/Dockerfile and push it to your registry.
@@ -13,12 +13,12 @@ replicas: 3
 invitations: {}
 #  4: kvraft1-...
 
-# Node settings (docs/operations.md). The chart manages the cluster name, paths, TLS and the client and peer addresses.
+# Node settings (docs/operating/operations.md). The chart manages the cluster name, paths, TLS and the client and peer addresses.
 config: {}
 #  state_quota_bytes: 10000000000
 
 storage:
-  # Enough for about 6 GiB of state. Deduplication alone takes 2.1 GiB per 100 messages/s (docs/disk-space.md).
+  # Enough for about 6 GiB of state. Deduplication alone takes 2.1 GiB per 100 messages/s (docs/operating/disk-space.md).
   size: 20Gi
   className: "" # the default storage class
 resources:
@@ -60,7 +60,7 @@ restore:
   # Restore without an erasure list: users erased after the backup reappear.
   acceptResurrection: false
 
-# The HTTP gateway (docs/rest.md). It serves plaintext; terminate TLS at an ingress.
+# The HTTP gateway (docs/clients/rest.md). It serves plaintext; terminate TLS at an ingress.
 gateway:
   replicas: 0
   origins: [] # allowed CORS origins, such as https://chat.example.org

@@ -1,6 +1,6 @@
 """The end of a user: one command, after which no row is the user's.
 
-It costs every node the time to delete the rows, some microseconds each (docs/user-data.md). It is one
+It costs every node the time to delete the rows, some microseconds each (docs/guides/user-data.md). It is one
 command, because a user who is half there could be written to, from another device or by those who send; of
 very many rows it goes in steps, and nobody sees any of it before it is over.
 

@@ -1,4 +1,4 @@
-"""The table of metrics: a new one is a new row here, and docs/metrics.md follows (`make docs`).
+"""The table of metrics: a new one is a new row here, and docs/reference/metrics.md follows (`make docs`).
 
 A row is read in the node's loop, at each scrape, from numbers that are there anyway. No label has a value for
 each user, queue or key: there are millions of them.

@@ -35,7 +35,9 @@ def test_a_caller_is_let_in_as_the_policy_says() -> None:
 
 def test_a_file_is_read(tmp_path: Path) -> None:
     path = tmp_path / "policy.toml"
-    (example,) = [block.code for block in blocks_of(ROOT / "docs" / "rest.md") if block.language == "toml"]
+    (example,) = [
+        block.code for block in blocks_of(ROOT / "docs" / "clients" / "rest.md") if block.language == "toml"
+    ]
     path.write_text(example)
     assert read_policy(path) == Policy(
         methods=("SendMessage", "PullMessages", "AcknowledgeMessages"),

@@ -21,7 +21,7 @@ METRICS = [*OF_NODES, *OF_GATEWAYS]
 RULES = ROOT / "deploy" / "prometheus" / "kvraft.rules.yml"
 CASES = RULES.with_name("kvraft.test.yml")
 DASHBOARD = ROOT / "deploy" / "grafana" / "kvraft.json"
-RUNBOOK = ROOT / "docs" / "monitoring.md"
+RUNBOOK = ROOT / "docs" / "operating" / "monitoring.md"
 ALERTS = re.findall(r"^ +- alert: (\w+)$", RULES.read_text(), re.MULTILINE)
 
 
