@@ -1,17 +1,16 @@
-"""The console: a cluster in a browser, for those who run it.
+"""The web console for operators.
 
-It is a client of the cluster like any other, and has no rights by itself: whoever looks shows their own
-token, which goes with all that they ask. Pages are made here and need no script; `static/console.js` only
-fetches those again that change.
+It is an ordinary client with no permissions of its own: every request carries the operator's token. Pages
+are rendered on the server and work without JavaScript; `static/console.js` only refreshes live values.
 
-    app          the ASGI application; read this first
-    guard        what holds for every answer, and whose pages are not answered
-    visitors     who is logged in, each with a client of their own
-    asked        a request, as pages and actions see it
-    table        the tables of pages and actions
-    pages        their rows: what there is to look at and to do
-    plans        what an action will do, shown before it is done
-    values       bytes as text, as JSON, in hexadecimal, and back
-    filters      how numbers and times are written
+    app          the ASGI application; start here
+    guard        security headers, and host and origin checks
+    visitors     login sessions, each with its own client
+    asked        the request object passed to pages and actions
+    table        the registry of pages and actions
+    pages        page and action handlers
+    plans        previews and confirmation of actions
+    values       converts bytes to and from text, JSON and hexadecimal
+    filters      formats numbers, sizes and times
     commands     `kvraft console`
 """

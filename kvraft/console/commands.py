@@ -14,9 +14,10 @@ from kvraft.tls.files import TlsError
 @click.command()
 @web_flags(listen="127.0.0.1:8081")
 def console(**flags: Any) -> None:
-    """Shows the cluster in a browser, and lets operators do what they may.
+    """Run the web console for operators.
 
-    Everybody who looks has the rights of their own token; where rights do not count, nobody has to log in.
+    If auth is enabled, operators log in with a token and have that token's permissions. Otherwise no login
+    is required. List every node in --endpoints: the console queries each one for its status.
 
     \b
     kvraft console --endpoints 127.0.0.1:7001,127.0.0.1:7003,127.0.0.1:7005
@@ -25,7 +26,9 @@ def console(**flags: Any) -> None:
         from kvraft.console.app import application
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
-        refuse(f"{error.name} is not installed: pip install 'kvraft[console]'")
+        refuse(
+            f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[console]'"
+        )
     settings = WebSettings(**flags)
     begin(settings)
     try:

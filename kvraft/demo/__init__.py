@@ -1,17 +1,15 @@
-"""`kvraft demo`: an evening of a messaging back end, before your eyes, on three nodes of this machine.
+"""`kvraft demo`: a scripted messaging workload on a local three-node cluster.
 
-Bob is offline while a thousand messages come for him; he has blocked somebody; a message is sent ten times
-over; the leader is killed with SIGKILL while his phone reads; his laptop comes later; four people chat in a
-group; the dead node comes back. At the end everything is counted: what was accepted from the senders against
-what each device was given.
+It demonstrates offline delivery, blocking, deduplication, leader failover, multiple devices, group ordering
+and crash recovery, then compares the accepted messages with those delivered to each device.
 
-    nodes       the three child processes
-    stage       what the scenes share: nodes, a client, the devices, the screen
-    scenes      one module each, in the order in which they are told
-    tally       what a device was given, compared with what was accepted for it
-    screen      scenes and promises on the terminal
+    nodes       the three node processes
+    stage       state shared by the scenes: nodes, client, devices and screen
+    scenes      the steps of the demo, one module each
+    tally       compares delivered and accepted messages
+    screen      prints progress and check results
 
-The exit code is 0 only if every promise held.
+The exit code is 0 only if every check passes.
 """
 
 from __future__ import annotations

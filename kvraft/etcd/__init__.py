@@ -1,21 +1,24 @@
-"""etcd's protocol in front of a cluster: etcdctl, Go's clientv3, jetcd and others work as they are.
+"""The etcd proxy: serves a cluster over the etcd v3 gRPC API.
 
-It keeps nothing: any number of processes may stand in front of any nodes. Who calls shows their own
-credentials, which go through. docs/clients/etcd.md says what is different from etcd.
+It is stateless and forwards each client's credentials to the nodes. docs/clients/etcd.md lists the
+differences from etcd.
 
-    v3           etcd's contract, as far as it is served
-    server       which function answers which RPC; read this first
-    call         asks the cluster, for whoever makes a call
-    values       keys, ranges and headers, from one contract to the other
-    errors       failures in the words of etcd
-    ranges       Range; `past` reads what was there at an earlier revision
+    server       maps RPCs to handlers; start here
+    v3           generated code for the supported part of the etcd API
+    call         sends requests to the cluster with the client's credentials
+    values       converts keys, ranges and headers between the two APIs
+    errors       maps kvraft errors to etcd errors
+    ranges       Range
+    past         reads at an earlier revision
     keys         Put, DeleteRange, Compact
-    txn          Txn; `operations` and `compares` are its parts
+    txn          Txn
+    operations   translates the operations of a transaction
+    compares     translates the comparisons of a transaction
     watches      Watch
     leases       Lease
     cluster      Cluster and Maintenance
     auth         Auth
     recipes      Lock and Election
-    unserved     refuses the rest
+    unserved     errors for unsupported RPCs
     commands     `kvraft etcd`
 """

@@ -18,12 +18,13 @@ from kvraft.proxy.web import WebSettings, begin, web_flags
     "advertised",
     multiple=True,
     metavar="URL",
-    help="Where clients are told to go, once for each; default: where it listens.",
+    help="Client URL to report in the member list. Repeatable. Default: the --listen address.",
 )
 def etcd(*, advertised: tuple[str, ...], **flags: Any) -> None:
-    """Serves the cluster to etcd's clients: etcdctl, Go's clientv3, jetcd and others.
+    """Run a proxy that serves the etcd v3 gRPC API.
 
-    It keeps nothing. Run as many as you like, in front of any nodes.
+    The proxy supports etcdctl, Go's clientv3, jetcd and other etcd clients; docs/clients/etcd.md lists the
+    differences from etcd. It is stateless, so you can run any number of instances.
 
     \b
     kvraft etcd --endpoints 127.0.0.1:7001,127.0.0.1:7003,127.0.0.1:7005

@@ -17,26 +17,38 @@ from kvraft.tls.files import TlsError
 @click.command()
 @web_flags(listen="127.0.0.1:8080")
 @click.option(
-    "--allow-origin", "origins", multiple=True, metavar="ORIGIN", help="Pages that may call; once for each."
+    "--allow-origin",
+    "origins",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Web origin allowed to make cross-origin (CORS) requests, such as "
+    "https://app.example.org, or * for any. Repeatable. Default: same origin only.",
 )
 @click.option(
     "--policy-file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Limits what callers may ask for: docs/clients/rest.md.",
+    help="TOML file that limits methods, request rate, streams and request size (see "
+    "docs/clients/rest.md). Reloaded on SIGHUP. Default: no policy.",
 )
 @click.option(
     "--cache",
     "cached",
     multiple=True,
     metavar="PREFIX",
-    help="Keep keys that begin so in memory, for reads that take old values; once for each.",
+    help="Cache keys with this prefix in memory to serve STALE and AT_LEAST reads. Repeatable. "
+    "Default: no cache.",
 )
-@click.option("--metrics-address", metavar="HOST:PORT", help="Serve /metrics here, for Prometheus.")
-@click.option("--stop-at-eof", is_flag=True, help="Also stop when stdin ends.")
+@click.option(
+    "--metrics-address",
+    metavar="HOST:PORT",
+    help="Address on which to serve Prometheus metrics at /metrics. Default: disabled.",
+)
+@click.option("--stop-at-eof", is_flag=True, help="Shut down when standard input is closed.")
 def gateway(*, stop_at_eof: bool, **flags: Any) -> None:
-    """Serves the cluster over HTTP: REST and JSON, and events for browsers.
+    """Run the gRPC, REST and WebSocket gateway.
 
-    It keeps nothing. Run as many as you like, in front of any nodes.
+    One port serves gRPC, Connect, REST, server-sent events (SSE) and WebSocket. The gateway is stateless
+    and forwards each client's token to the cluster, so you can run any number of instances.
 
     \b
     kvraft gateway --endpoints 127.0.0.1:7001,127.0.0.1:7003,127.0.0.1:7005
@@ -49,7 +61,9 @@ def gateway(*, stop_at_eof: bool, **flags: Any) -> None:
         from kvraft.gateway.settings import GatewaySettings
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
-        refuse(f"{error.name} is not installed: pip install 'kvraft[gateway]'")
+        refuse(
+            f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[gateway]'"
+        )
     settings = GatewaySettings(**flags)
     begin(settings)
     try:

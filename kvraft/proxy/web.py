@@ -26,15 +26,35 @@ STOP_GRACE_S = 5
 _file = click.Path(exists=True, dir_okay=False, path_type=Path)
 _FLAGS = (
     click.option(
-        "--endpoints", envvar="KVRAFT_ENDPOINTS", required=True, metavar="HOST:PORT,...", help="The nodes."
+        "--endpoints",
+        envvar="KVRAFT_ENDPOINTS",
+        required=True,
+        metavar="HOST:PORT,...",
+        help="Comma-separated client addresses of the cluster's nodes. Default: $KVRAFT_ENDPOINTS.",
     ),
-    click.option("--ca-file", type=_file, help="Authority of the nodes: links to them are encrypted."),
-    click.option("--cert-file", type=_file, help="Certificate that is shown to them."),
-    click.option("--key-file", type=_file, help="Its key."),
-    click.option("--tls-cert-file", type=_file, help="Certificate for callers: HTTPS alone is served."),
-    click.option("--tls-key-file", type=_file, help="Its key."),
     click.option(
-        "--tls-client-ca-file", type=_file, help="Callers must show a certificate of this authority."
+        "--ca-file",
+        type=_file,
+        help="CA certificate (PEM) used to verify the nodes. Enables TLS to the nodes. Default: plaintext.",
+    ),
+    click.option(
+        "--cert-file",
+        type=_file,
+        help="Client certificate (PEM) presented to the nodes for mTLS. Requires --ca-file and --key-file.",
+    ),
+    click.option("--key-file", type=_file, help="Private key (PEM) for --cert-file."),
+    click.option(
+        "--tls-cert-file",
+        type=_file,
+        help="Server certificate (PEM) presented to clients. If set, --listen accepts only TLS. "
+        "Default: plaintext.",
+    ),
+    click.option("--tls-key-file", type=_file, help="Private key (PEM) for --tls-cert-file."),
+    click.option(
+        "--tls-client-ca-file",
+        type=_file,
+        help="Require client certificates signed by this CA (PEM), for mTLS. Default: no client "
+        "certificate is required.",
     ),
     click.option(
         "--timeout",
@@ -42,20 +62,34 @@ _FLAGS = (
         type=click.FloatRange(0.1, 600),
         default=5.0,
         show_default=True,
-        help="Seconds for a call.",
+        help="Default timeout of a request to the cluster, in seconds.",
     ),
     click.option(
-        "--connections-max", type=click.IntRange(1), default=12_000, show_default=True, help="At a time."
+        "--connections-max",
+        type=click.IntRange(1),
+        default=12_000,
+        show_default=True,
+        help="Maximum number of concurrent client connections.",
     ),
-    click.option("--log-level", type=click.Choice(get_args(LogLevel), case_sensitive=False), default="info"),
     click.option(
-        "--log-format", type=click.Choice(get_args(LogFormat), case_sensitive=False), default="text"
+        "--log-level",
+        type=click.Choice(get_args(LogLevel), case_sensitive=False),
+        default="info",
+        show_default=True,
+        help="Minimum severity of log messages.",
+    ),
+    click.option(
+        "--log-format",
+        type=click.Choice(get_args(LogFormat), case_sensitive=False),
+        default="text",
+        show_default=True,
+        help="Format of log messages.",
     ),
     click.option(
         "--insecure",
         is_flag=True,
-        help="Allow plaintext on other addresses than loopback; a gateway then also sends tokens to nodes "
-        "without TLS. Use it only behind a proxy or mesh that encrypts.",
+        help="Allow plaintext on non-loopback addresses; a gateway then also sends tokens to nodes "
+        "without TLS. Use only behind a proxy or service mesh that encrypts traffic.",
     ),
 )
 
@@ -101,7 +135,11 @@ def web_flags(listen: str) -> Callable[[CommandT], CommandT]:
         for flag in reversed(_FLAGS):
             command = flag(command)
         where = click.option(
-            "--listen", default=listen, show_default=True, metavar="HOST:PORT", help="Serve HTTP here."
+            "--listen",
+            default=listen,
+            show_default=True,
+            metavar="HOST:PORT",
+            help="Address on which to accept client connections.",
         )
         return where(command)
 
@@ -115,13 +153,14 @@ def begin(settings: WebSettings) -> None:
     except ValueError as error:
         refuse(f"--listen: {error}")
     if (settings.tls_cert_file is None) != (settings.tls_key_file is None):
-        refuse("--tls-cert-file and --tls-key-file belong together")
+        refuse("--tls-cert-file and --tls-key-file must be set together")
     if settings.tls_cert_file is None and settings.tls_client_ca_file is not None:
         refuse("--tls-client-ca-file needs --tls-cert-file and --tls-key-file")
     if settings.tls_cert_file is None and not settings.insecure and not is_loopback(settings.listen):
         refuse(
-            f"--listen {settings.listen} can be reached from other machines, and tokens would travel in "
-            "plaintext; give --tls-cert-file and --tls-key-file, or --insecure behind something that encrypts"
+            f"--listen {settings.listen} is not a loopback address, so tokens would cross the network "
+            "in plaintext; set --tls-cert-file and --tls-key-file, or use --insecure behind a TLS "
+            "proxy"
         )
     configure_logs(level=settings.log_level, log_format=settings.log_format)
 

@@ -1,16 +1,16 @@
-"""What there is to look at and to do, a module for each subject.
+"""The console's pages and actions, one module per topic.
 
-    nodes      the cluster, its nodes, who belongs to it
-    queues     queues of devices, and what is in them
-    users      devices, sessions, and whom somebody knows
+    nodes      cluster overview, node status and membership
+    queues     device queues and their messages
+    users      devices, sessions, groups and contacts
     keys       keys and values
-    leases     leases, and what ends with them
-    rights     who may do what
-    audit      who has done what
-    backups    those that were made, and a new one
-    tasks      what goes on by itself
+    leases     leases with their keys and sessions
+    rights     principals, roles and permissions
+    audit      the audit log
+    backups    backup history and download
+    tasks      progress of background tasks
 
-The order of the imports is that of the menu.
+The import order determines the menu order.
 """
 
 # ruff: noqa: I001

@@ -1,4 +1,4 @@
-"""The scenes in the order in which they are told. Each says what happens and which promises held."""
+"""The steps of the demo, in order. Each prints its progress and the results of its checks."""
 
 from kvraft.demo.scenes import (
     blocked,
