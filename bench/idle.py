@@ -231,7 +231,12 @@ def main(*, waiting: int, seconds: float, messages: int) -> None:
     runs = {}
     for name, auth in (("off", False), ("JWT", True)):
         with tempfile.TemporaryDirectory(prefix="kvraft-bench-") as directory:
-            runs[name] = asyncio.run(_measure(Path(directory), waiting, seconds, messages, auth=auth))
+            try:
+                runs[name] = asyncio.run(_measure(Path(directory), waiting, seconds, messages, auth=auth))
+            except asyncio.IncompleteReadError as error:
+                raise click.ClickException(
+                    f"auth {name}: a stream ended after {error.partial[-500:]!r}"
+                ) from None
     console.print(_table(runs))
     console.print(_summary(runs["off"][-1], runs["JWT"][-1]), highlight=False)
 
