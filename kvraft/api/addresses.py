@@ -1,4 +1,4 @@
-"""Addresses of nodes, host:port: what is one, who reaches it, and whether a node could listen there."""
+"""Parsing, validating and binding host:port addresses."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from pathlib import Path
 
 
 class AddressError(Exception):
-    """It cannot be listened at; the message says why."""
+    """An address cannot be bound."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberAddresses:
-    """Where a member is reached; both are host:port."""
+    """A member's advertised addresses, as host:port."""
 
     client_address: str
     peer_address: str
@@ -48,13 +48,12 @@ def is_loopback(address: str) -> bool:
 
 
 def check_address(address: str) -> None:
-    """Binds a (valid) address and lets go of it. Raises AddressError."""
+    """Binds a (valid) address and releases it. Raises AddressError."""
     listen(address).close()
 
 
 def check_socket(path: Path) -> None:
-    """Makes a Unix socket and deletes it again, with what a process that was killed has left there. Raises
-    AddressError."""
+    """Checks that a Unix socket can be created, removing any stale one. Raises AddressError."""
     try:
         if path.is_socket():
             path.unlink()
@@ -63,8 +62,8 @@ def check_socket(path: Path) -> None:
         path.unlink()
     except OSError as error:
         raise AddressError(
-            f"the local socket {path} cannot be made: {error.strerror or error}. Its directory has to be "
-            "there, and this user has to be allowed to write to it"
+            f"cannot create the local socket {path}: {error.strerror or error}. Its directory must exist "
+            "and be writable by this user"
         ) from None
 
 
@@ -81,4 +80,4 @@ def listen(address: str) -> socket.socket:
         )
     except OSError as error:
         reason = error.strerror if isinstance(error, socket.gaierror) else os.strerror(error.errno or 0)
-        raise AddressError(f"{address} cannot be listened at: {reason}") from error
+        raise AddressError(f"cannot listen on {address}: {reason}") from error

@@ -1,12 +1,12 @@
-"""The `authorization` of a call: what a client writes there, and what a node reads."""
+"""Request metadata that carries credentials."""
 
 from __future__ import annotations
 
 _SCHEME = "Bearer "
 
 ANONYMOUS = "anonymous"
-"""In place of a token, by whoever asks for others (a gateway, a console) that have shown none: its own
-certificate would speak for them otherwise."""
+"""Token that a gateway or console sends for a caller without credentials. It prevents the request from being
+authenticated by the proxy's own certificate."""
 
 CLIENT_HEADER = "kvraft-client"
 """Metadata with an unguessable ID of one client. A token sent with it refreshes that client's open
@@ -16,10 +16,10 @@ FIND_LEADER_HEADER = "kvraft-find-leader"
 
 
 def header_of(token: str) -> str:
-    """Returns the value of the header that shows a token."""
+    """Returns the `authorization` header value for a token."""
     return _SCHEME + token
 
 
 def token_in(header: str) -> str:
-    """Returns the token in an `authorization`, whose scheme can be left out."""
+    """Returns the token in an `authorization` header. The scheme is optional."""
     return header[len(_SCHEME) :] if header[: len(_SCHEME)].lower() == _SCHEME.lower() else header

@@ -1,4 +1,4 @@
-"""Exceptions that survive `pickle` and `copy`, as a process pool needs it."""
+"""Exceptions that survive `pickle` and `copy`, for use with process pools."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ ErrorT = TypeVar("ErrorT", bound=BaseException)
 
 
 class Copyable(Exception):
-    """An exception whose constructor takes more than its message. (By default an exception is made anew
-    from its `args`, which are the message alone.)"""
+    """An exception that can be pickled although its constructor takes more than the message."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _made_again, (type(self), self.args, self.__dict__)

@@ -9,14 +9,14 @@ CHECKSUM_BYTES = 8
 
 
 def row_hash(key: bytes, value: bytes) -> int:
-    """64 bits of XXH3 over the value, seeded by those over the key, so that neither a value under
-    another key nor bytes moved from one to the other go unseen."""
+    """Returns the XXH3-64 hash of the value, seeded with the hash of the key. This also detects a value
+    stored under the wrong key, and bytes moved between key and value."""
     return xxh3_64_intdigest(value, xxh3_64_intdigest(key))
 
 
 def row_change(key: bytes, value: bytes, previous: bytes | None) -> int:
-    """Returns by how much a digest, the sum of all hashes, changes when a row that held `previous` (None:
-    there was none) holds `value`. Hashes the key once."""
+    """Returns the change in the digest (the sum of all row hashes) when `value` replaces `previous`, which
+    is None for a new row."""
     seed = xxh3_64_intdigest(key)
     added = xxh3_64_intdigest(value, seed)
     return added if previous is None else added - xxh3_64_intdigest(previous, seed)

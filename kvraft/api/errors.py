@@ -1,8 +1,4 @@
-"""Why a request failed: what travels from the replica to whoever answers the caller.
-
-`kvraft.api.reasons` is the table of reasons. An error says what happened, whether it was applied, and what to
-do.
-"""
+"""The server-side exception for a failed request. `kvraft.api.reasons` lists the reasons."""
 
 from __future__ import annotations
 
@@ -19,7 +15,7 @@ _OUTCOMES: Mapping[Applied, str] = {
 
 
 class RequestError(Copyable):
-    """A request failed. `str(error)` says what happened, whether it was applied, and what to do."""
+    """A request failed. `str(error)` gives the cause, whether the request was applied, and the remedy."""
 
     def __init__(
         self,
@@ -34,9 +30,9 @@ class RequestError(Copyable):
         super().__init__(message)
         self.reason = reason
         self.field = field
-        """What of the request is refused; the message goes on behind its name. Empty: all of it."""
+        """The invalid field, whose name precedes the message. Empty for the request as a whole."""
         self.metadata = dict(metadata or {})
-        """What a program may want to know besides, by name."""
+        """Machine-readable details."""
         self.retry_after_ms = retry_after_ms or reason.retry_after_ms or None
         self.applied: Applied = applied or reason.applied
         """Whether the request changed anything."""
@@ -50,7 +46,7 @@ class RequestError(Copyable):
         field: str | None = None,
         metadata: Mapping[str, str] | None = None,
     ) -> RequestError:
-        """Returns the error for `reason`, in the words of the table; `what` happened, if more can be said."""
+        """Returns the standard error for `reason`. `what` replaces the default description."""
         parts = (what or reason.what, _OUTCOMES[reason.applied], reason.advice)
         return cls(reason, "; ".join(filter(None, parts)), field=field, metadata=metadata)
 
@@ -61,7 +57,7 @@ class RequestError(Copyable):
 
 
 def no_leader(waited_ms: int) -> RequestError:
-    return RequestError.of(Reason.NO_LEADER, f"no leader was found in the {waited_ms} ms that were left")
+    return RequestError.of(Reason.NO_LEADER, f"no leader was found within {waited_ms} ms")
 
 
 def not_applied() -> RequestError:
@@ -87,7 +83,7 @@ def overloaded(what: str) -> RequestError:
 def refused_by_leader() -> RequestError:
     return RequestError.of(
         Reason.INVALID_ARGUMENT,
-        "the leader does not take this command from another node, perhaps because it is of an older version",
+        "the leader rejected the forwarded command, possibly because it runs an older version",
     )
 
 
@@ -108,44 +104,43 @@ def no_space(node_id: int = 0) -> RequestError:
 def no_space_to_commit() -> RequestError:
     return RequestError(
         Reason.NO_SPACE,
-        "too few nodes have room for their log, so no write can be committed, not even a delete; nothing was "
-        "applied; free disk space on those that `kvctl alarm list` names, and writes resume by themselves",
+        "too few nodes have disk space for the log, so even deletes cannot be committed; nothing was "
+        "applied; free disk space on the nodes in `kvctl alarm list`, and writes resume automatically",
     )
 
 
 def no_space_for_log_here() -> RequestError:
     return RequestError(
         Reason.NO_LEADER,
-        "the disk of this node has no room for anything, so it takes no write until there is some; nothing "
-        "was applied; try another node",
+        "this node's disk is full, so it accepts no writes; nothing was applied; try another node",
     )
 
 
 def revision_not_reached(min_revision: int, revision: int) -> RequestError:
     return RequestError.of(
         Reason.REVISION_NOT_REACHED,
-        f"revision {min_revision} was asked for, but this node is at {revision}",
+        f"revision {min_revision} was requested, but this node is at {revision}",
     )
 
 
 def read_index_not_reached(waited_ms: int) -> RequestError:
     return RequestError(
         Reason.NO_LEADER,
-        f"in {waited_ms} ms this node did not come as far as its leader said that a linearizable read has to "
-        "see; nothing was applied; try another node",
+        f"this node did not catch up with the leader for a linearizable read within {waited_ms} ms; "
+        "nothing was applied; try another node",
     )
 
 
 def answer_not_kept(why: str) -> RequestError:
     return RequestError(
         Reason.ANSWER_TOO_LARGE,
-        f"the write was applied or refused, but its answer was not kept: {why}; take the answers that wait, "
-        "then read what was written, or repeat it under its number",
+        f"the write was processed, but its response was dropped: {why}; read the pending responses, "
+        "then read the written data or retry with the same request ID",
     )
 
 
 def slow_reader(waited_s: float) -> RequestError:
     return RequestError.of(
         Reason.SLOW_READER,
-        f"the caller took no page for {waited_s:.0f} s, and an unread stream holds disk space",
+        f"the client read no page for {waited_s:.0f} s, and an idle stream holds disk space",
     )

@@ -1,6 +1,6 @@
-"""What a new node is told to join a cluster: the text that `kvctl member add` prints and `--join` takes.
+"""The invitation that `kvctl member add` prints and `--join` accepts.
 
-It is good for one data directory: the cluster remembers the first one that comes with it.
+The cluster binds an invitation to the first data directory that uses it.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ _FIELDS = {"cluster_id": int, "cluster_name": str, "node_id": int, "client_addre
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Invitation:
-    """A place in a cluster."""
+    """The identity and addresses of a new member."""
 
     cluster_id: int
     cluster_name: str
     node_id: int
-    """The id that the new node was given."""
+    """ID assigned to the new node."""
     client_address: str
     peer_address: str
-    """host:port where the others will look for it."""
+    """Advertised peer address, as host:port."""
 
     def encode(self) -> str:
         """Returns the text: letters, digits, hyphens and underscores."""
@@ -33,7 +33,7 @@ class Invitation:
 
     @classmethod
     def decode(cls, text: str) -> Invitation:
-        """Returns what a text says. Raises ValueError if `encode` does not write such a one."""
+        """Parses the output of `encode`. Raises ValueError."""
         encoded = text.strip().removeprefix(_PREFIX)
         if encoded == text.strip():
             raise ValueError(f"{text!r} does not begin with {_PREFIX}")
@@ -41,7 +41,7 @@ class Invitation:
             padded = encoded + "=" * (-len(encoded) % 4)
             fields = json.loads(base64.b64decode(padded, altchars=b"-_", validate=True))
         except (binascii.Error, UnicodeDecodeError, RecursionError) as error:
-            raise ValueError(f"{text!r} was cut short or changed") from error
+            raise ValueError(f"{text!r} is truncated or corrupt") from error
         if not isinstance(fields, dict) or {name: type(value) for name, value in fields.items()} != _FIELDS:
-            raise ValueError(f"{text!r} is of another version")
+            raise ValueError(f"{text!r} was created by another version")
         return cls(**fields)

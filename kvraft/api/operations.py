@@ -1,19 +1,10 @@
-"""The table of operations, read from the contract (`protos/kvraft/v1/operation.proto` says what a row is).
+"""Properties of every operation, read from the options defined in `protos/kvraft/v1/operation.proto`.
 
-    of_rpc("/kvraft.v1.KvService/Put")     one row, for a caller
-    operations()[PutRequest]               every row, by the message that asks for the operation
+    of_rpc("/kvraft.v1.KvService/Put")     lookup by RPC path
+    operations()[PutRequest]               lookup by request type
 
-An RPC and a command that travels with others ask by the same message, so they have the same row. There is no
-other list of operations: who wants to know something of them all looks here.
-
-    access                     who may ask: the door (`kvraft.rpc.gate`)
-    resource                   what a node answers in whatever state it is: the door
-    grows                      what a full disk forbids: the node
-    changes_state,
-    is_repeatable              what an attempt without an answer means: the client, and the door
-    owners, actors             whose data it is, and who does it: for permissions and routes
-    since                      which feature level brings it (`kvraft.node.levels`): the door
-    name                       for people, and for labels
+An RPC and the equivalent batched command share a request type, and therefore a row. Authorization, admission
+control, routing, feature-level checks and client retries all use this table.
 """
 
 from __future__ import annotations
@@ -43,35 +34,34 @@ def _is_audited(row: operation_pb2.Operation, *, changes_state: bool) -> bool:
 
 
 class MissingRowError(Exception):
-    """An RPC of which the contract does not say what it is: nothing may serve it."""
+    """An RPC has no `operation` option and must not be served."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """A row."""
+    """Properties of one operation."""
 
     name: str
-    """Of the RPC, or of the message that asks for it."""
+    """Name of the RPC or its request message."""
     owners: tuple[str, ...]
-    """The fields that name whose data it is about."""
+    """Request fields that identify the owners of the data."""
     resource: operation_pb2.Resource
     access: operation_pb2.Access
     grows: bool
-    """Whether it needs room on the disk."""
+    """Whether it needs free disk space."""
     changes_state: bool
-    """Whether an attempt without an answer may have changed something."""
+    """Whether an attempt without a response may have changed the state."""
     is_repeatable: bool
-    """Whether to ask again after such an attempt does no more than to ask once."""
+    """Whether the operation is idempotent."""
     is_limited: bool = False
-    """Whether it counts for how much a caller may ask for. What frees room, or keeps something alive, does
-    not."""
+    """Whether it counts against the rate limit. Keep-alives and operations that free space do not."""
     is_audited: bool = False
-    """Whether an audit entry says who has asked, before it is done. (What changes rights or erases users
-    leaves its own, with the change.)"""
+    """Whether an audit entry is written before it runs. Auth changes and erasures write their own entry
+    atomically with the change."""
     actors: tuple[str, ...] = ()
-    """The fields that say on whose behalf it is done."""
+    """Request fields that identify the acting user."""
     since: int = 0
-    """The feature level of the cluster from which on it is let in."""
+    """Minimum cluster feature level."""
 
 
 def of_rpc(path: str) -> Operation:
@@ -82,7 +72,7 @@ def of_rpc(path: str) -> Operation:
 
 @cache
 def operations() -> Mapping[type[Message], Operation]:
-    """Returns the rows of the whole contract. Raises MissingRowError."""
+    """Returns the rows of the whole gRPC API. Raises MissingRowError."""
     return read(contract())
 
 
@@ -98,7 +88,7 @@ def carried(carrier: type[Message]) -> dict[str, type[Message]]:
 
 @cache
 def names_of_rpcs() -> Mapping[str, str]:
-    """Returns the methods of the contract, by their paths."""
+    """Returns the RPC names by path."""
     return {
         f"/{service.full_name}/{method.name}": method.name
         for file in contract()
@@ -108,7 +98,7 @@ def names_of_rpcs() -> Mapping[str, str]:
 
 
 def contract() -> list[FileDescriptor]:
-    """Returns the files of the contract with clients."""
+    """Returns the file descriptors of the public gRPC API."""
     names = [module.name for module in pkgutil.iter_modules(kvraft.v1.__path__)]
     return [
         importlib.import_module(f"kvraft.v1.{name}").DESCRIPTOR for name in names if name.endswith("_pb2")

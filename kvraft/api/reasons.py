@@ -1,8 +1,7 @@
-"""Every reason for which a call can fail: one table for nodes, the client library, kvctl and
-docs/reference/errors.md.
+"""Error reasons, shared by the server, the client library, kvctl and docs/reference/errors.md.
 
-A reason travels by its name, in `google.rpc.ErrorInfo`, and is stored by its number, with the answers that
-wait for clients to ask again. Names and numbers are never given a second meaning.
+A reason is sent by name in `google.rpc.ErrorInfo` and stored by number in responses kept for deduplication.
+Names and numbers are never reused.
 """
 
 from __future__ import annotations
@@ -33,14 +32,13 @@ from kvraft.api.limits import (
 DOMAIN = "kvraft"
 """The domain of `google.rpc.ErrorInfo`."""
 UNREAD = "unread"
-"""In its metadata, where a stream was refused before anything was begun of what its caller sent."""
+"""`ErrorInfo` metadata key, set when a stream was rejected before any of its requests was processed."""
 
 Applied = Literal["no", "unknown"]
-"""Whether the call changed anything: for certain not, now and later; or it may have, or may still."""
+"""Whether the call took effect: "no" is final; "unknown" means that it may have, or still may."""
 
 Action = Literal["give up", "repeat", "repeat elsewhere", "register again"]
-"""What a client library does with a call that failed so: tell its caller; send it again, to the same node or
-better to another; or ask for another id first."""
+"""How a client handles the error: report it, retry, fail over to another node or register a new client ID."""
 
 Row = tuple[str, str, str, Applied, Action, int, int]
 
@@ -72,47 +70,44 @@ class Reason(Enum):
         retry_after_ms: int,
     ) -> None:
         self.code = code
-        """The name of the gRPC code that goes with it."""
+        """Name of the gRPC status code."""
         self.what = what
-        """What happened, for people. `{subject}` is the number it is about."""
+        """Description. `{subject}` is a placeholder for the ID or limit concerned."""
         self.advice = advice
-        """What the caller can do."""
+        """Suggested remedy."""
         self.applied: Applied = applied
         self.action: Action = action
         self.number = number
-        """Of a reason that commands are refused for: what stands for it on disk. Otherwise 0."""
+        """On-disk code if the state machine returns this reason, otherwise 0."""
         self.retry_after_ms = retry_after_ms
-        """When it makes sense to try again; 0: that is not known."""
+        """Suggested retry delay in milliseconds (0: unknown)."""
 
     # --- any call -------------------------------------------------------------------------------
 
-    INVALID_ARGUMENT = _row(
-        "INVALID_ARGUMENT", "the request breaks a rule or a limit, and the message names the field", number=90
-    )
+    INVALID_ARGUMENT = _row("INVALID_ARGUMENT", "a request field is invalid or exceeds a limit", number=90)
     NO_LEADER = _row(
         "UNAVAILABLE",
         "no leader was found in time, so nothing was proposed",
-        "the cluster cannot decide now: retry, and if it lasts check with `kvctl status` that a majority of "
-        "the nodes is up",
+        "retry, and if the error persists check for quorum loss with `kvctl status`",
         action="repeat elsewhere",
         retry_after_ms=200,
     )
     NOT_LEADER = _row(
         "FAILED_PRECONDITION",
-        "only the leader does this",
-        "ask the leader, whom the error names",
+        "only the leader serves this request",
+        "send it to the leader named in the error",
         action="repeat elsewhere",
     )
     NOT_APPLIED = _row(
         "UNAVAILABLE",
-        "the leader changed before the write was committed, and it is lost",
+        "the leader changed before the write was committed",
         "retry",
         action="repeat",
         retry_after_ms=50,
     )
     OUTCOME_UNKNOWN = _row(
         "UNAVAILABLE",
-        "the write was proposed, and what became of it was not learnt in time",
+        "the write was proposed, but its outcome is unknown",
         "read before you write again",
         applied="unknown",
         action="repeat",
@@ -126,51 +121,53 @@ class Reason(Enum):
     )
     DIVERGED = _row(
         "UNAVAILABLE",
-        "the state of this node differs from a majority's, so it serves nobody until it is reseeded",
-        "retry on another node; `kvctl status` names the one that has to be reseeded",
+        "this node's state has diverged from the majority, so it rejects requests until it is reseeded",
+        "retry on another node; `kvctl status` shows which node to reseed",
         action="repeat elsewhere",
         retry_after_ms=50,
     )
     OVERLOADED = _row(
-        "RESOURCE_EXHAUSTED", "too much waits already", "send less, or retry later", retry_after_ms=200
+        "RESOURCE_EXHAUSTED",
+        "too many requests are queued",
+        "reduce the load or retry later",
+        retry_after_ms=200,
     )
     NO_SPACE = _row(
         "RESOURCE_EXHAUSTED",
         "a node is nearly full, so writes that grow the state are refused",
-        "free disk space there, or delete keys or messages; reads, deletes and acknowledgements go on, and "
-        "writes resume by themselves; `kvctl alarm list` says more",
+        "free disk space or delete keys or messages (see `kvctl alarm list`); reads, deletes and "
+        "acknowledgements still work, and writes resume automatically",
         retry_after_ms=1_000,
     )
     REVISION_NOT_REACHED = _row(
         "DEADLINE_EXCEEDED",
-        "this node did not come as far as `min_revision` in time",
-        "wait longer, ask another node, or read linearizably",
+        "this node did not reach `min_revision` in time",
+        "increase the timeout, try another node or use a linearizable read",
         action="repeat elsewhere",
     )
     SLOW_READER = _row(
         "UNAVAILABLE",
-        "the caller took no page of the stream in time, and an unread stream holds disk space",
-        "read on behind the last key, and take the pages as they come",
+        "the client did not read the next page in time, and an idle stream holds disk space",
+        "resume after the last key and read pages promptly",
         action="repeat",
     )
     UNIMPLEMENTED = _row(
         "UNIMPLEMENTED",
         "this port has no such method",
-        "it looks like a peer port, another program, or a node of an older version: give the client "
-        "addresses of the nodes",
+        "use a node's client address; this may be a peer port, another program or an older version",
         action="repeat elsewhere",
     )
     INTERNAL = _row(
         "INTERNAL",
-        "a bug or a broken disk, of which the log of the node says more",
+        "internal error (a bug or disk failure), see the node's log",
         "read before you write again",
         applied="unknown",
     )
 
     FEATURE_LEVEL = _row(
         "FAILED_PRECONDITION",
-        "this needs a higher feature level than the cluster is at",
-        "once every node runs the new version, `kvctl upgrade finalize` raises it",
+        "the request needs a higher feature level than the cluster has",
+        "upgrade every node, then run `kvctl upgrade finalize`",
     )
 
     # --- members of the cluster -----------------------------------------------------------------
@@ -183,70 +180,68 @@ class Reason(Enum):
     )
     MEMBERS_CHANGING = _row(
         "UNAVAILABLE",
-        "members change one at a time, and another change is not committed yet",
+        "another membership change is in progress",
         "retry",
         action="repeat",
         retry_after_ms=200,
     )
     NODE_BEHIND = _row(
         "FAILED_PRECONDITION",
-        "the learner is not heard, or lacks what was committed long ago",
-        "wait until it has caught up: then it votes by itself, unless it is a standby",
+        "the learner is unreachable or too far behind the leader",
+        "wait until it has caught up; it is then promoted automatically, unless it is a standby",
     )
     NODE_RUNS = _row(
-        "FAILED_PRECONDITION",
-        "the member runs, and its data is in use",
-        "stop it, and move its data directory aside",
+        "FAILED_PRECONDITION", "the member is still running", "stop it, and move its data directory aside"
     )
     MAJORITY_AT_RISK = _row(
         "FAILED_PRECONDITION",
-        "of those who would vote then, no majority is up and keeps up, so the cluster would stand still",
-        "start the members that are down first, or remove one of those",
+        "the change would cause quorum loss: too few of the resulting voters are up and caught up",
+        "first start or remove the members that are down",
     )
 
     MEMBER_TOO_OLD = _row(
         "FAILED_PRECONDITION",
-        "a member cannot do the feature level, or was not heard yet",
-        "start the new version there, or remove the member; `kvctl upgrade status` shows who runs what",
+        "a member does not support the feature level or has not reported its version",
+        "upgrade or remove the member; `kvctl upgrade status` lists the versions",
     )
 
     # --- numbered writes ------------------------------------------------------------------------
 
     UNKNOWN_CLIENT = _row(
         "FAILED_PRECONDITION",
-        "client {subject} is not registered, or was forgotten because it was idle",
-        "register again; an earlier call with the same number may have been applied",
+        "client {subject} is not registered, or its registration expired",
+        "register again; an earlier attempt with the same request ID may have been applied",
         action="register again",
         number=1,
     )
     STALE_SEQUENCE = _row(
         "FAILED_PRECONDITION",
-        "number {subject} is below `first_unacknowledged`, so its answer is forgotten",
-        "give new writes higher numbers; an earlier call with this one may have been applied",
+        "sequence number {subject} is below `first_unacknowledged`, so its response was discarded",
+        "use higher sequence numbers; an earlier attempt with this one may have been applied",
         number=2,
     )
     TOO_MANY_UNACKNOWLEDGED = _row(
         "RESOURCE_EXHAUSTED",
-        "too many answers wait for client {subject}",
-        "raise `first_unacknowledged` to the lowest number whose answer is still wanted",
+        "client {subject} has too many unacknowledged responses",
+        "advance `first_unacknowledged` to the lowest sequence number still in flight",
         number=3,
     )
     REQUEST_ID_REUSED = _row(
         "INVALID_ARGUMENT",
-        "number {subject} was used for another request, whose answer is kept",
-        "give every new write a new number",
+        "sequence number {subject} was used for another request",
+        "use a new sequence number for each write",
         number=8,
     )
     IDEMPOTENCY_KEY_REUSED = _row(
         "INVALID_ARGUMENT",
-        "the idempotency key was used for another request, whose answer is kept",
-        "give every new write a new key",
+        "the idempotency key was used for another request",
+        "use a new key for each write",
         number=67,
     )
     ANSWER_TOO_LARGE = _row(
         "RESOURCE_EXHAUSTED",
-        "the write was applied, but what it answers is too large to be sent or kept",
-        "read what it wrote, and ask for less next time",
+        "the write was applied, but its response is too large to send or store",
+        "read the written data, and request less data per call",
         applied="unknown",
         action="repeat",
         number=7,
@@ -254,8 +249,8 @@ class Reason(Enum):
 
     ANSWER_ERASED = _row(
         "FAILED_PRECONDITION",
-        "the request came before, and was done or refused then; its answer was erased since, with a user",
-        "read what it would have written",
+        "the request was already processed, but its stored response was removed by a user erasure",
+        "read the data to determine the outcome",
         applied="unknown",
         number=68,
     )
@@ -264,40 +259,40 @@ class Reason(Enum):
 
     RANGE_TOO_LARGE = _row(
         "RESOURCE_EXHAUSTED",
-        "the transaction compares, deletes or reads more than it may",
-        "ask for less",
+        "the transaction compares, deletes or reads too much data",
+        "use smaller ranges",
         number=6,
     )
     TOO_MUCH_WORK = _row(
         "RESOURCE_EXHAUSTED",
-        f"the commands before it took {LIST_WORK_MAX:,} units of work or answered "
-        f"{LIST_ANSWER_BYTES_MAX >> 10} KiB, all that one batch may",
-        "send it again in a batch of its own",
+        f"earlier commands reached the batch limit of {LIST_WORK_MAX:,} work units or "
+        f"{LIST_ANSWER_BYTES_MAX >> 10} KiB of responses",
+        "retry the command in a separate batch",
         action="repeat",
         number=9,
     )
-    CANCELED = _row("CANCELLED", "the client ended the watch")
+    CANCELED = _row("CANCELLED", "the client canceled the watch")
     COMPACTED = _row(
         "OUT_OF_RANGE",
-        "changes were asked for that are older than the history that is kept",
-        "read everything, and watch from the revision after that of the answer; or ask another node",
+        "the requested revision is older than the retained history",
+        "read the range again and watch from the response's revision + 1, or try another node",
         action="repeat elsewhere",
     )
     SLOW_CONSUMER = _row(
         "ABORTED",
-        "the stream was cut off because its caller did not read it",
-        "go on from where it ended, and take what comes",
+        "the stream was closed because the client read it too slowly",
+        "resume from the last item received and read faster",
         action="repeat",
     )
     TOO_MANY_WATCHES = _row(
         "RESOURCE_EXHAUSTED",
-        f"a stream has at most {STREAM_WATCHES_MAX:,} watches, and a node {NODE_WATCHES_MAX:,} ranges",
-        "open another stream, or ask another node",
+        f"limit of {STREAM_WATCHES_MAX:,} watches per stream or {NODE_WATCHES_MAX:,} ranges per node reached",
+        "open another stream or use another node",
     )
     LEASE_NOT_FOUND = _row(
-        "NOT_FOUND", "lease {subject} does not exist or has ended", "grant another one", number=4
+        "NOT_FOUND", "lease {subject} does not exist or has expired", "grant a new lease", number=4
     )
-    LEASE_EXISTS = _row("ALREADY_EXISTS", "lease {subject} exists already", "choose another id", number=5)
+    LEASE_EXISTS = _row("ALREADY_EXISTS", "lease {subject} already exists", "choose another ID", number=5)
 
     # --- users, devices, sessions ---------------------------------------------------------------
 
@@ -305,34 +300,34 @@ class Reason(Enum):
     DEVICE_NOT_FOUND = _row("NOT_FOUND", "the user has no such device", "register it first", number=21)
     TOO_MANY_DEVICES = _row(
         "RESOURCE_EXHAUSTED",
-        f"the user has {DEVICES_MAX} devices, as many as a user may have",
-        "remove one first",
+        f"limit of {DEVICES_MAX} devices per user reached",
+        "remove a device first",
         number=22,
     )
     LAST_DEVICE = _row(
         "FAILED_PRECONDITION",
-        "it is the user's last device",
+        "the user's last device cannot be removed",
         "erase the user instead, or add another device",
         number=23,
     )
     LEASE_EXPIRED = _row(
         "FAILED_PRECONDITION",
-        "the lease that the session was to belong to does not exist or has ended",
-        "grant a new one for the session",
+        "the session's lease does not exist or has expired",
+        "grant a new lease",
         number=24,
     )
     SESSION_OPEN = _row(
-        "ALREADY_EXISTS", "the device has a session", "take it over, or close it first", number=25
+        "ALREADY_EXISTS", "the device already has a session", "take it over, or close it first", number=25
     )
     SESSION_NOT_FOUND = _row("NOT_FOUND", "the device has no session: it is not connected, or not registered")
     SESSION_SUPERSEDED = _row(
         "ABORTED",
-        "the epoch is not that of the device's session, which ended or was taken over",
-        "open a session again if this device is to be served here",
+        "the session with this epoch has ended or was taken over",
+        "open a new session to reconnect the device",
         number=26,
     )
     SESSION_CLOSED = _row("ABORTED", "the session was closed")
-    SESSION_EXPIRED = _row("ABORTED", "the session ended with its lease", "open another one")
+    SESSION_EXPIRED = _row("ABORTED", "the session's lease expired or was revoked", "open a new session")
     SESSION_REVOKED = _row("UNAUTHENTICATED", "the user was logged out", "sign in again")
 
     # --- prekeys --------------------------------------------------------------------------------
@@ -342,9 +337,9 @@ class Reason(Enum):
     )
     TOO_MANY_PREKEYS = _row(
         "RESOURCE_EXHAUSTED",
-        f"the device would have more than {PREKEYS_MAX} one-time prekeys of an algorithm, or more than "
+        f"the device would have more than {PREKEYS_MAX} one-time prekeys per algorithm, or more than "
         f"{PREKEY_ALGORITHMS_MAX} algorithms",
-        "upload as many as are missing: `CountPrekeys` tells how many there are",
+        "upload fewer; `CountPrekeys` returns the current counts",
         number=28,
     )
 
@@ -352,7 +347,10 @@ class Reason(Enum):
 
     CONTACT_NOT_FOUND = _row("NOT_FOUND", "the user has no such contact", number=30)
     ETAG_MISMATCH = _row(
-        "ABORTED", "it was changed since its etag was read", "read it again, and decide anew", number=31
+        "ABORTED",
+        "the resource has changed since its etag was read",
+        "read it again and retry with the new etag",
+        number=31,
     )
     TOO_MANY_CONTACTS = _row(
         "RESOURCE_EXHAUSTED",
@@ -368,14 +366,16 @@ class Reason(Enum):
     )
     RESYNC_REQUIRED = _row(
         "OUT_OF_RANGE",
-        "what was deleted since that revision is not remembered any more",
-        "list everything again, and go on from there",
+        "deletions since that revision are no longer retained",
+        "list everything again and resume from the new revision",
     )
 
     # --- groups ---------------------------------------------------------------------------------
 
     GROUP_NOT_FOUND = _row("NOT_FOUND", "there is no such group", number=40)
-    GROUP_EXISTS = _row("ALREADY_EXISTS", "a group has this id already", "choose another", number=41)
+    GROUP_EXISTS = _row(
+        "ALREADY_EXISTS", "a group with this ID already exists", "choose another ID", number=41
+    )
     GROUP_FULL = _row(
         "RESOURCE_EXHAUSTED", f"the group would have more than {MEMBERS_MAX:,} members", number=42
     )
@@ -396,28 +396,28 @@ class Reason(Enum):
 
     CREDENTIALS_MISSING = _row(
         "UNAUTHENTICATED",
-        "the call says not who makes it",
-        "show a token (`authorization: Bearer ...`), or a certificate of a principal",
+        "the request has no credentials",
+        "send a token (`authorization: Bearer ...`) or use a principal's client certificate",
     )
     CREDENTIALS_INVALID = _row(
-        "UNAUTHENTICATED", "the token is not valid, or not any more", "get another one"
+        "UNAUTHENTICATED", "the token is invalid, expired or revoked", "obtain a new token"
     )
     FORBIDDEN = _row(
         "PERMISSION_DENIED",
-        "no role of the caller grants this",
-        "see `kvctl auth whoami`, and ask for the role",
+        "the caller lacks the required permission",
+        "check its roles with `kvctl auth whoami`",
     )
     RIGHTS_CHANGED = _row(
         "UNAVAILABLE",
-        "what the caller may do has changed since the stream was opened",
-        "open it again; of a write that was under way, read before you write again",
+        "the caller's permissions have changed since the stream was opened",
+        "reopen the stream and check the outcome of in-flight writes",
         applied="unknown",
         action="repeat",
         retry_after_ms=50,
     )
     CALLER_CHANGED = _row(
         "UNAVAILABLE",
-        "what the caller may do was changed before the write was applied",
+        "the caller's permissions changed before the write was applied",
         "retry",
         action="repeat",
         number=65,
@@ -425,8 +425,8 @@ class Reason(Enum):
     )
     RATE_LIMITED = _row(
         "RESOURCE_EXHAUSTED",
-        "the caller asks for more operations a second than it may",
-        "send less, or ask for more: `operations_per_second` of the principal or issuer",
+        "the caller exceeded its rate limit",
+        "reduce the load, or raise `operations_per_second` of the principal or issuer",
         retry_after_ms=200,
     )
     ISSUER_NOT_FOUND = _row("NOT_FOUND", "there is no such issuer", number=66)
@@ -434,12 +434,15 @@ class Reason(Enum):
     ROLE_NOT_FOUND = _row("NOT_FOUND", "there is no such role", number=61)
     TOKEN_NOT_FOUND = _row("NOT_FOUND", "there is no such token", number=62)
     TOO_MANY_RIGHTS = _row(
-        "RESOURCE_EXHAUSTED", "there are {subject} of them already", "delete what is not used", number=63
+        "RESOURCE_EXHAUSTED",
+        "limit of {subject} reached (roles, principals, tokens or issuers)",
+        "delete unused ones",
+        number=63,
     )
     NO_ADMIN = _row(
         "FAILED_PRECONDITION",
-        "no valid token would be left whose principal may change rights, so nobody could come in any more",
-        "first make another principal with the role admin, and a token for them",
+        "no valid token with permission to manage auth would remain",
+        "first create a principal with the admin role and a token for it",
         number=64,
     )
 
@@ -447,27 +450,25 @@ class Reason(Enum):
 
     MESSAGE_ID_REUSED = _row(
         "INVALID_ARGUMENT",
-        "the sender has sent another message under this id to the same destination within "
+        "the sender used this ID for another message to the same destination within "
         f"{REMEMBERED_MS * 24 // DAY_MS} hours",
-        "give each message an id of its own",
+        "use a unique ID for each message",
         number=50,
     )
     QUEUE_FULL = _row(
         "RESOURCE_EXHAUSTED",
-        f"the queues of all devices are full: {QUEUE_MESSAGES_MAX:,} messages, or "
-        f"{QUEUE_BYTES_MAX >> 20} MiB",
-        "send again when some were acknowledged",
+        f"all recipient queues are full ({QUEUE_MESSAGES_MAX:,} messages or {QUEUE_BYTES_MAX >> 20} MiB "
+        "each)",
+        "retry after the recipient has acknowledged messages",
         number=51,
     )
     SEQ_NOT_GIVEN = _row(
-        "INVALID_ARGUMENT",
-        "an acknowledgement names a number that no message of the queue has had yet",
-        number=52,
+        "INVALID_ARGUMENT", "the acknowledged sequence number has not been assigned yet", number=52
     )
     TIME_NOT_AHEAD = _row(
         "INVALID_ARGUMENT",
-        "by the cluster's time, the message's expiration has passed already, or a time that was given is "
-        f"more than {AHEAD_MS_MAX // DAY_MS} days ahead",
+        "by the cluster's clock, the message has already expired or a timestamp is more than "
+        f"{AHEAD_MS_MAX // DAY_MS} days ahead",
         number=53,
     )
 
@@ -476,12 +477,12 @@ class Reason(Enum):
     CONNECT_FAILED = _row(
         "UNAVAILABLE",
         "the node could not be reached",
-        "check the address, and that the node runs",
+        "check the address and that the node is running",
         action="repeat elsewhere",
     )
     CONNECTION_LOST = _row(
         "UNAVAILABLE",
-        "the connection broke before the answer came",
+        "the connection was lost before the response arrived",
         "read before you write again",
         applied="unknown",
         action="repeat elsewhere",
@@ -497,5 +498,5 @@ _OF_NUMBER = {reason.number: reason for reason in Reason if reason.number}
 
 
 def stored_reason(number: int) -> Reason:
-    """Returns the reason that stands on disk as `number`."""
+    """Returns the reason with the on-disk code `number`."""
     return _OF_NUMBER[number]

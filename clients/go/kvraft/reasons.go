@@ -2,46 +2,46 @@
 
 package kvraft
 
-// InvalidArgument: the request breaks a rule or a limit, and the message names the field.
+// InvalidArgument: a request field is invalid or exceeds a limit.
 const InvalidArgument Reason = "INVALID_ARGUMENT"
 
 // NoLeader: no leader was found in time, so nothing was proposed.
 const NoLeader Reason = "NO_LEADER"
 
-// NotLeader: only the leader does this.
+// NotLeader: only the leader serves this request.
 const NotLeader Reason = "NOT_LEADER"
 
-// NotApplied: the leader changed before the write was committed, and it is lost.
+// NotApplied: the leader changed before the write was committed.
 const NotApplied Reason = "NOT_APPLIED"
 
-// OutcomeUnknown: the write was proposed, and what became of it was not learnt in time.
+// OutcomeUnknown: the write was proposed, but its outcome is unknown.
 const OutcomeUnknown Reason = "OUTCOME_UNKNOWN"
 
 // ShuttingDown: this node is stopping.
 const ShuttingDown Reason = "SHUTTING_DOWN"
 
-// Diverged: the state of this node differs from a majority's, so it serves nobody until it is reseeded.
+// Diverged: this node's state has diverged from the majority, so it rejects requests until it is reseeded.
 const Diverged Reason = "DIVERGED"
 
-// Overloaded: too much waits already.
+// Overloaded: too many requests are queued.
 const Overloaded Reason = "OVERLOADED"
 
 // NoSpace: a node is nearly full, so writes that grow the state are refused.
 const NoSpace Reason = "NO_SPACE"
 
-// RevisionNotReached: this node did not come as far as `min_revision` in time.
+// RevisionNotReached: this node did not reach `min_revision` in time.
 const RevisionNotReached Reason = "REVISION_NOT_REACHED"
 
-// SlowReader: the caller took no page of the stream in time, and an unread stream holds disk space.
+// SlowReader: the client did not read the next page in time, and an idle stream holds disk space.
 const SlowReader Reason = "SLOW_READER"
 
 // Unimplemented: this port has no such method.
 const Unimplemented Reason = "UNIMPLEMENTED"
 
-// Internal: a bug or a broken disk, of which the log of the node says more.
+// Internal: internal error (a bug or disk failure), see the node's log.
 const Internal Reason = "INTERNAL"
 
-// FeatureLevel: this needs a higher feature level than the cluster is at.
+// FeatureLevel: the request needs a higher feature level than the cluster has.
 const FeatureLevel Reason = "FEATURE_LEVEL"
 
 // NodeNotFound: the cluster has no member with this id.
@@ -50,64 +50,64 @@ const NodeNotFound Reason = "NODE_NOT_FOUND"
 // NodeAddressTaken: another member has this address.
 const NodeAddressTaken Reason = "NODE_ADDRESS_TAKEN"
 
-// MembersChanging: members change one at a time, and another change is not committed yet.
+// MembersChanging: another membership change is in progress.
 const MembersChanging Reason = "MEMBERS_CHANGING"
 
-// NodeBehind: the learner is not heard, or lacks what was committed long ago.
+// NodeBehind: the learner is unreachable or too far behind the leader.
 const NodeBehind Reason = "NODE_BEHIND"
 
-// NodeRuns: the member runs, and its data is in use.
+// NodeRuns: the member is still running.
 const NodeRuns Reason = "NODE_RUNS"
 
-// MajorityAtRisk: of those who would vote then, no majority is up and keeps up, so the cluster would stand still.
+// MajorityAtRisk: the change would cause quorum loss: too few of the resulting voters are up and caught up.
 const MajorityAtRisk Reason = "MAJORITY_AT_RISK"
 
-// MemberTooOld: a member cannot do the feature level, or was not heard yet.
+// MemberTooOld: a member does not support the feature level or has not reported its version.
 const MemberTooOld Reason = "MEMBER_TOO_OLD"
 
-// UnknownClient: client N is not registered, or was forgotten because it was idle.
+// UnknownClient: client N is not registered, or its registration expired.
 const UnknownClient Reason = "UNKNOWN_CLIENT"
 
-// StaleSequence: number N is below `first_unacknowledged`, so its answer is forgotten.
+// StaleSequence: sequence number N is below `first_unacknowledged`, so its response was discarded.
 const StaleSequence Reason = "STALE_SEQUENCE"
 
-// TooManyUnacknowledged: too many answers wait for client N.
+// TooManyUnacknowledged: client N has too many unacknowledged responses.
 const TooManyUnacknowledged Reason = "TOO_MANY_UNACKNOWLEDGED"
 
-// RequestIdReused: number N was used for another request, whose answer is kept.
+// RequestIdReused: sequence number N was used for another request.
 const RequestIdReused Reason = "REQUEST_ID_REUSED"
 
-// IdempotencyKeyReused: the idempotency key was used for another request, whose answer is kept.
+// IdempotencyKeyReused: the idempotency key was used for another request.
 const IdempotencyKeyReused Reason = "IDEMPOTENCY_KEY_REUSED"
 
-// AnswerTooLarge: the write was applied, but what it answers is too large to be sent or kept.
+// AnswerTooLarge: the write was applied, but its response is too large to send or store.
 const AnswerTooLarge Reason = "ANSWER_TOO_LARGE"
 
-// AnswerErased: the request came before, and was done or refused then; its answer was erased since, with a user.
+// AnswerErased: the request was already processed, but its stored response was removed by a user erasure.
 const AnswerErased Reason = "ANSWER_ERASED"
 
-// RangeTooLarge: the transaction compares, deletes or reads more than it may.
+// RangeTooLarge: the transaction compares, deletes or reads too much data.
 const RangeTooLarge Reason = "RANGE_TOO_LARGE"
 
-// TooMuchWork: the commands before it took 50,000 units of work or answered 512 KiB, all that one batch may.
+// TooMuchWork: earlier commands reached the batch limit of 50,000 work units or 512 KiB of responses.
 const TooMuchWork Reason = "TOO_MUCH_WORK"
 
-// Canceled: the client ended the watch.
+// Canceled: the client canceled the watch.
 const Canceled Reason = "CANCELED"
 
-// Compacted: changes were asked for that are older than the history that is kept.
+// Compacted: the requested revision is older than the retained history.
 const Compacted Reason = "COMPACTED"
 
-// SlowConsumer: the stream was cut off because its caller did not read it.
+// SlowConsumer: the stream was closed because the client read it too slowly.
 const SlowConsumer Reason = "SLOW_CONSUMER"
 
-// TooManyWatches: a stream has at most 1,000 watches, and a node 100,000 ranges.
+// TooManyWatches: limit of 1,000 watches per stream or 100,000 ranges per node reached.
 const TooManyWatches Reason = "TOO_MANY_WATCHES"
 
-// LeaseNotFound: lease N does not exist or has ended.
+// LeaseNotFound: lease N does not exist or has expired.
 const LeaseNotFound Reason = "LEASE_NOT_FOUND"
 
-// LeaseExists: lease N exists already.
+// LeaseExists: lease N already exists.
 const LeaseExists Reason = "LEASE_EXISTS"
 
 // UserNotFound: there is no such user.
@@ -116,28 +116,28 @@ const UserNotFound Reason = "USER_NOT_FOUND"
 // DeviceNotFound: the user has no such device.
 const DeviceNotFound Reason = "DEVICE_NOT_FOUND"
 
-// TooManyDevices: the user has 6 devices, as many as a user may have.
+// TooManyDevices: limit of 6 devices per user reached.
 const TooManyDevices Reason = "TOO_MANY_DEVICES"
 
-// LastDevice: it is the user's last device.
+// LastDevice: the user's last device cannot be removed.
 const LastDevice Reason = "LAST_DEVICE"
 
-// LeaseExpired: the lease that the session was to belong to does not exist or has ended.
+// LeaseExpired: the session's lease does not exist or has expired.
 const LeaseExpired Reason = "LEASE_EXPIRED"
 
-// SessionOpen: the device has a session.
+// SessionOpen: the device already has a session.
 const SessionOpen Reason = "SESSION_OPEN"
 
 // SessionNotFound: the device has no session: it is not connected, or not registered.
 const SessionNotFound Reason = "SESSION_NOT_FOUND"
 
-// SessionSuperseded: the epoch is not that of the device's session, which ended or was taken over.
+// SessionSuperseded: the session with this epoch has ended or was taken over.
 const SessionSuperseded Reason = "SESSION_SUPERSEDED"
 
 // SessionClosed: the session was closed.
 const SessionClosed Reason = "SESSION_CLOSED"
 
-// SessionExpired: the session ended with its lease.
+// SessionExpired: the session's lease expired or was revoked.
 const SessionExpired Reason = "SESSION_EXPIRED"
 
 // SessionRevoked: the user was logged out.
@@ -146,13 +146,13 @@ const SessionRevoked Reason = "SESSION_REVOKED"
 // IdentityKeyMissing: the device has no identity key yet.
 const IdentityKeyMissing Reason = "IDENTITY_KEY_MISSING"
 
-// TooManyPrekeys: the device would have more than 100 one-time prekeys of an algorithm, or more than 4 algorithms.
+// TooManyPrekeys: the device would have more than 100 one-time prekeys per algorithm, or more than 4 algorithms.
 const TooManyPrekeys Reason = "TOO_MANY_PREKEYS"
 
 // ContactNotFound: the user has no such contact.
 const ContactNotFound Reason = "CONTACT_NOT_FOUND"
 
-// EtagMismatch: it was changed since its etag was read.
+// EtagMismatch: the resource has changed since its etag was read.
 const EtagMismatch Reason = "ETAG_MISMATCH"
 
 // TooManyContacts: the user would have more than 10,000 contacts.
@@ -161,13 +161,13 @@ const TooManyContacts Reason = "TOO_MANY_CONTACTS"
 // TooManyBlocked: the user would have blocked more than 10,000 others.
 const TooManyBlocked Reason = "TOO_MANY_BLOCKED"
 
-// ResyncRequired: what was deleted since that revision is not remembered any more.
+// ResyncRequired: deletions since that revision are no longer retained.
 const ResyncRequired Reason = "RESYNC_REQUIRED"
 
 // GroupNotFound: there is no such group.
 const GroupNotFound Reason = "GROUP_NOT_FOUND"
 
-// GroupExists: a group has this id already.
+// GroupExists: a group with this ID already exists.
 const GroupExists Reason = "GROUP_EXISTS"
 
 // GroupFull: the group would have more than 1,000 members.
@@ -188,22 +188,22 @@ const MemberNotFound Reason = "MEMBER_NOT_FOUND"
 // TooManyGroups: a user would be in more than 1,000 groups.
 const TooManyGroups Reason = "TOO_MANY_GROUPS"
 
-// CredentialsMissing: the call says not who makes it.
+// CredentialsMissing: the request has no credentials.
 const CredentialsMissing Reason = "CREDENTIALS_MISSING"
 
-// CredentialsInvalid: the token is not valid, or not any more.
+// CredentialsInvalid: the token is invalid, expired or revoked.
 const CredentialsInvalid Reason = "CREDENTIALS_INVALID"
 
-// Forbidden: no role of the caller grants this.
+// Forbidden: the caller lacks the required permission.
 const Forbidden Reason = "FORBIDDEN"
 
-// RightsChanged: what the caller may do has changed since the stream was opened.
+// RightsChanged: the caller's permissions have changed since the stream was opened.
 const RightsChanged Reason = "RIGHTS_CHANGED"
 
-// CallerChanged: what the caller may do was changed before the write was applied.
+// CallerChanged: the caller's permissions changed before the write was applied.
 const CallerChanged Reason = "CALLER_CHANGED"
 
-// RateLimited: the caller asks for more operations a second than it may.
+// RateLimited: the caller exceeded its rate limit.
 const RateLimited Reason = "RATE_LIMITED"
 
 // IssuerNotFound: there is no such issuer.
@@ -218,28 +218,28 @@ const RoleNotFound Reason = "ROLE_NOT_FOUND"
 // TokenNotFound: there is no such token.
 const TokenNotFound Reason = "TOKEN_NOT_FOUND"
 
-// TooManyRights: there are N of them already.
+// TooManyRights: limit of N reached (roles, principals, tokens or issuers).
 const TooManyRights Reason = "TOO_MANY_RIGHTS"
 
-// NoAdmin: no valid token would be left whose principal may change rights, so nobody could come in any more.
+// NoAdmin: no valid token with permission to manage auth would remain.
 const NoAdmin Reason = "NO_ADMIN"
 
-// MessageIdReused: the sender has sent another message under this id to the same destination within 24 hours.
+// MessageIdReused: the sender used this ID for another message to the same destination within 24 hours.
 const MessageIdReused Reason = "MESSAGE_ID_REUSED"
 
-// QueueFull: the queues of all devices are full: 10,000 messages, or 64 MiB.
+// QueueFull: all recipient queues are full (10,000 messages or 64 MiB each).
 const QueueFull Reason = "QUEUE_FULL"
 
-// SeqNotGiven: an acknowledgement names a number that no message of the queue has had yet.
+// SeqNotGiven: the acknowledged sequence number has not been assigned yet.
 const SeqNotGiven Reason = "SEQ_NOT_GIVEN"
 
-// TimeNotAhead: by the cluster's time, the message's expiration has passed already, or a time that was given is more than 366 days ahead.
+// TimeNotAhead: by the cluster's clock, the message has already expired or a timestamp is more than 366 days ahead.
 const TimeNotAhead Reason = "TIME_NOT_AHEAD"
 
 // ConnectFailed: the node could not be reached.
 const ConnectFailed Reason = "CONNECT_FAILED"
 
-// ConnectionLost: the connection broke before the answer came.
+// ConnectionLost: the connection was lost before the response arrived.
 const ConnectionLost Reason = "CONNECTION_LOST"
 
 // MessageTooLarge: the request is too large to be sent.
