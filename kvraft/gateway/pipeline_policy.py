@@ -27,8 +27,9 @@ async def refusal(allowance: Allowance, batch: bytes) -> bytes | None:
     tag, methods = _scan(batch) if len(batch) <= TRIVIAL_BYTES_MAX else await off_loop(_scan, batch)
     field = ""
     try:
-        for field, method in methods:  # noqa: B007 - the error names the field
-            allowance.check_method(method)
+        if allowance.filters_pipeline:
+            for field, method in methods:  # noqa: B007 - the error names the field
+                allowance.check_method(method)
         field = ""
         allowance.count(max(1, len(methods)))
     except KvraftError as error:

@@ -12,14 +12,28 @@ from __future__ import annotations
 
 import tomllib
 from dataclasses import dataclass, fields
+from functools import cache
 from pathlib import Path
+
+import structlog
 
 from kvraft.api import text_files
 from kvraft.api.errors import RequestError
-from kvraft.api.operations import names_of_rpcs
+from kvraft.api.operations import carried, names_of_rpcs, operations
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import PermissionDenied, ResourceExhausted
+from kvraft.v1.pipeline_pb2 import WriteCommand
+from kvraft.v1.user_data_pb2 import UserDataCommand
 from kvraft.wire.pace import Pace
+
+_log = structlog.get_logger(__name__)
+
+
+@cache
+def _pipeline_methods() -> frozenset[str]:
+    """Returns the methods that a Pipeline can carry."""
+    commands = {*carried(WriteCommand).values(), *carried(UserDataCommand).values()} - {UserDataCommand}
+    return frozenset({"Get", *(operations()[each].name for each in commands)})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +44,17 @@ class Policy:
     requests_per_second: int | None = None
     streams_max: int | None = None
     request_bytes_max: int | None = None
+
+    @property
+    def filters_pipeline(self) -> bool:
+        """Whether `methods` applies inside a Pipeline.
+
+        A list with `Pipeline` but none of its methods would allow only useless streams. It keeps the meaning
+        it has in 0.2.0, where a Pipeline may carry anything.
+        """
+        return self.methods is not None and (
+            "Pipeline" not in self.methods or not _pipeline_methods().isdisjoint(self.methods)
+        )
 
     def bytes_max(self, usual: int) -> int:
         """Returns how large a request may be, where without a policy it may have `usual` bytes."""
@@ -43,11 +68,12 @@ class Policy:
 class Allowance:
     """What one caller may still do."""
 
-    __slots__ = ("_pace", "_policy", "is_restricted")
+    __slots__ = ("_pace", "_policy", "filters_pipeline", "is_restricted")
 
     def __init__(self, policy: Policy) -> None:
         self._policy = policy
         self._pace = None if policy.requests_per_second is None else Pace(policy.requests_per_second)
+        self.filters_pipeline = policy.filters_pipeline
         self.is_restricted = policy.methods is not None or self._pace is not None
         """Whether methods or the request rate are limited."""
 
@@ -71,13 +97,13 @@ class Allowance:
             try:
                 self._pace.take(requests)
             except RequestError as error:
-                raise _too_much(error.reason, "more requests a second than this gateway takes") from None
+                raise _too_much(error.reason, "the gateway's request rate limit was exceeded") from None
 
     def check_streams(self, count: int) -> None:
         """Lets in one more than `count` streams. Raises ResourceExhausted."""
         if self._policy.streams_max is not None and count >= self._policy.streams_max:
             raise _too_much(
-                Reason.OVERLOADED, f"{count} streams of the same caller are open, which is the most"
+                Reason.OVERLOADED, f"the gateway's limit is reached: this caller has {count} streams open"
             )
 
 
@@ -92,14 +118,29 @@ def read_policy(path: Path) -> Policy:
     except (OSError, ValueError) as error:
         raise ValueError(f"{path}: {error}") from None
     if unknown := found.keys() - {field.name for field in fields(Policy)}:
-        raise ValueError(f"{path}: there is no {min(unknown)}")
+        raise ValueError(f"{path}: unknown setting {min(unknown)}")
     methods = found.pop("methods", None)
     if methods is not None:
         if not isinstance(methods, list):
-            raise ValueError(f"{path}: methods is a list of names")
+            raise ValueError(f"{path}: methods must be a list of RPC names")
         if strange := [each for each in methods if each not in names_of_rpcs().values()]:
-            raise ValueError(f"{path}: methods: the contract has no {strange[0]}")
+            raise ValueError(f"{path}: methods: unknown RPC {strange[0]}")
     for name, value in found.items():
         if type(value) is not int or value < 1:
-            raise ValueError(f"{path}: {name} is a number from 1 on")
-    return Policy(methods=None if methods is None else tuple(methods), **found)
+            raise ValueError(f"{path}: {name} must be a positive integer")
+    policy = Policy(methods=None if methods is None else tuple(methods), **found)
+    _warn_about_pipeline(policy)
+    return policy
+
+
+def _warn_about_pipeline(policy: Policy) -> None:
+    """Logs how the method list affects Pipelines, because the file may have been written for 0.2.0."""
+    if policy.methods is None or "Pipeline" not in policy.methods:
+        return
+    if not policy.filters_pipeline:
+        _log.warning(
+            "the policy lists Pipeline but none of the methods it carries, so all of them are allowed "
+            "inside a Pipeline; list the methods that clients need"
+        )
+    elif refused := _pipeline_methods().intersection(names_of_rpcs().values()).difference(policy.methods):
+        _log.warning("the policy refuses unlisted methods inside a Pipeline", methods=sorted(refused))

@@ -19,6 +19,7 @@ from h2corn import Config, Server
 from starlette.types import ASGIApp, Message
 
 from kvraft.api import addresses
+from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.process import descriptors, exit_codes, signals
 from kvraft.process.heap import collect_rarely
 from kvraft.process.usage import refuse
@@ -94,7 +95,7 @@ def _config(settings: WebSettings, listening: socket.socket, files: TlsFiles) ->
         limit_request_head_size=_HEADER_BYTES_MAX,
         h2_max_header_list_size=_HEADER_BYTES_MAX,
         h2_max_header_block_size=_HEADER_BYTES_MAX,
-        websocket_max_message_size=256 << 10,
+        websocket_max_message_size=REQUEST_BYTES_MAX,
         websocket_per_message_deflate=False,
         websocket_ping_interval=PING_INTERVAL_S,
         timeout_graceful_shutdown=STOP_GRACE_S,

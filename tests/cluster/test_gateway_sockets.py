@@ -110,3 +110,14 @@ def test_who_makes_no_sense_or_is_a_strange_page_is_refused(cluster: LocalCluste
         for refused, origin in ((url, "https://elsewhere.example"), (f"{url}s", None)):
             with pytest.raises(InvalidStatus), connect(refused, origin=origin, proxy=None):
                 pass
+
+
+def test_a_request_with_many_long_nacks_fits(cluster: LocalCluster) -> None:
+    with front(cluster.endpoints) as gateway, ExitStack() as sockets:
+        assert gateway.ask("PUT", DEVICE).status == 200
+        phone = Phone(gateway, sockets)
+        phone.attach()
+        nacks = [{"seq": seq, "reason": "\x01" * 256, "delay": "1s"} for seq in range(1, 1_001)]
+        phone.say(acknowledge={"attachmentId": 2, "nacks": nacks})
+        phone.say(detach={"attachmentId": 1})
+        phone.hear("closed")

@@ -1,4 +1,4 @@
-"""python -m tests.docs.console_pictures    takes the pictures of docs/operating/console.md, of a cluster at work"""
+"""python -m tests.docs.console_pictures    takes the screenshots for docs/operating/console.md"""
 
 from __future__ import annotations
 

@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from kvraft.client.errors import PermissionDenied, ResourceExhausted
 from kvraft.proxy.backend import Backend
@@ -50,11 +51,11 @@ def test_a_file_is_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("method = []", "there is no method"),
-        ('methods = ["Fetch"]', "the contract has no Fetch"),
-        ('methods = "Get"', "methods is a list"),
-        ("streams_max = 0", "streams_max is a number from 1 on"),
-        ("streams_max = true", "streams_max is a number from 1 on"),
+        ("method = []", "unknown setting method"),
+        ('methods = ["Fetch"]', "unknown RPC Fetch"),
+        ('methods = "Get"', "methods must be a list"),
+        ("streams_max = 0", "streams_max must be a positive integer"),
+        ("streams_max = true", "streams_max must be a positive integer"),
         ("streams_max", "Expected '='"),
     ],
 )
@@ -70,3 +71,22 @@ def test_calls_cannot_hide_in_a_batch(policy: Policy) -> None:
     Policy().allowance().take("BatchCall")
     with pytest.raises(PermissionDenied):
         policy.allowance().take("BatchCall")
+
+
+@pytest.mark.parametrize(
+    ("methods", "warning"),
+    [
+        (["Pipeline", "Watch"], "all of them are allowed"),
+        (["Pipeline", "Get"], "refuses unlisted methods"),
+        (["Pipeline", "SendMessage"], "refuses unlisted methods"),
+        (["Get"], ""),
+    ],
+)
+def test_the_effect_on_pipelines_is_logged(tmp_path: Path, methods: list[str], warning: str) -> None:
+    path = tmp_path / "policy.toml"
+    path.write_text(f"methods = {methods}")
+    with capture_logs() as logs:
+        policy = read_policy(path)
+    assert [warning in each["event"] for each in logs] == ([True] if warning else [])
+    with pytest.raises(PermissionDenied):
+        policy.allowance().take("Put")

@@ -15,9 +15,9 @@ from kvraft.process import exit_codes
 @pytest.mark.parametrize(
     ("flags", "problem"),
     [
-        (["--listen=0.0.0.0:8000"], "tokens would travel in plaintext"),
+        (["--listen=0.0.0.0:8000"], "tokens would cross the network in plaintext"),
         (["--listen=here"], "--listen: 'here' is not host:port"),
-        ([f"--tls-cert-file={Path(__file__)}"], "--tls-cert-file and --tls-key-file belong together"),
+        ([f"--tls-cert-file={Path(__file__)}"], "--tls-cert-file and --tls-key-file must be set together"),
     ],
 )
 def test_what_is_not_safe_is_refused(command: str, flags: list[str], problem: str) -> None:
