@@ -172,7 +172,7 @@ def hints_of(function: _Function) -> dict[str, Any]:
 
 
 def _wrong(where: str, value: object, wanted: str) -> TypeError:
-    return TypeError(f"{where} is {_of_type(value)}: give {wanted}")
+    return TypeError(f"{where} is {_of_type(value)}: expected {wanted}")
 
 
 def _of_type(value: object) -> str:
@@ -203,8 +203,7 @@ def _str(value: object, where: str) -> str:
             value.encode()
         except UnicodeEncodeError as error:
             raise ValueError(
-                f"{where} has half of a character at position {error.start} (a lone "
-                "surrogate), which is no text"
+                f"{where} is not valid Unicode: lone surrogate at position {error.start}"
             ) from None
     return value
 
@@ -217,7 +216,7 @@ def _int(value: object, where: str) -> int:
     except TypeError:
         raise _wrong(where, value, "an int") from None
     if not 0 <= number <= _UINT64_MAX:
-        raise ValueError(f"{where} is {number}: give 0 to {_UINT64_MAX}")
+        raise ValueError(f"{where} is {number}: expected 0 to {_UINT64_MAX}")
     return number
 
 
@@ -225,7 +224,7 @@ def _float(value: object, where: str) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise _wrong(where, value, "a number")
     if not math.isfinite(value):
-        raise ValueError(f"{where} is {value}: give a finite number")
+        raise ValueError(f"{where} is {value}: expected a finite number")
     return value
 
 
@@ -285,7 +284,7 @@ def _enum(kind: type[Enum], value: object, where: str) -> Enum:
     try:
         return kind(value)
     except ValueError:
-        raise ValueError(f"{where} is {value!r}: give a {kind.__name__} ({choices})") from None
+        raise ValueError(f"{where} is {value!r}: expected a {kind.__name__} ({choices})") from None
 
 
 def _sequence(rule: Rule, words: str, value: object, where: str) -> tuple[Any, ...]:

@@ -104,7 +104,7 @@ class Grant:
         except ValueError:
             accesses, resources = (", ".join(kinds) for kinds in (Access, Resource))
             raise ValueError(
-                f"{text!r} is not {FORM}; accesses: {accesses}; resources: {resources}"
+                f"{text!r} is not {FORM}; access levels: {accesses}; resources: {resources}"
             ) from None
 
     @classmethod

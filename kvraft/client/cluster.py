@@ -387,7 +387,7 @@ class Cluster:
         from kvraft.client.backup_stream import BackupStream
 
         if key is not None and len(key) < KEY_BYTES_MIN:
-            raise ValueError(f"key has {len(key)} bytes; give {KEY_BYTES_MIN} at least, made at random")
+            raise ValueError(f"key has {len(key)} bytes: expected at least {KEY_BYTES_MIN} random bytes")
         return BackupStream(self._failover, key)
 
     async def add_member(

@@ -57,7 +57,7 @@ class LocalCluster:
         which needs the `gateway` extra. `auth` is the production configuration: both of these, RBAC and a
         local JWT issuer; clients also need `service_token`, `admin_token` or a `user_token`."""
         if nodes < 1:
-            raise ValueError(f"nodes is {nodes}: a cluster has at least one")
+            raise ValueError(f"nodes is {nodes}: expected at least one")
         self._members = loopback_members(nodes)
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._directory: TemporaryDirectory | None = None
@@ -72,7 +72,7 @@ class LocalCluster:
     def gateway_url(self) -> str:
         """Where REST and events are served: "http://host:port"."""
         if self._gateway_port is None:
-            raise ValueError("this cluster has no gateway: LocalCluster(gateway=True)")
+            raise ValueError("this cluster has no gateway: use LocalCluster(gateway=True)")
         return f"http://127.0.0.1:{self._gateway_port}"
 
     @property
@@ -154,7 +154,7 @@ class LocalCluster:
         """Starts a node that was killed, with the data it had."""
         process = self._processes.get(node_id)
         if process is not None and process.poll() is None:
-            raise ValueError(f"node {node_id} runs")
+            raise ValueError(f"node {node_id} is already running")
         if process is not None and process.stdin is not None:
             process.stdin.close()
         certificates = [] if self._certificates is None else self._certificates.flags(node_id)
@@ -212,7 +212,7 @@ class LocalCluster:
         while not _serves(address):
             if self._gateway.poll() is not None or time.monotonic() > deadline:
                 log = gateway_log_path(self._path).read_text(errors="replace")
-                raise LocalClusterError(f"no gateway within {START_S:.0f} s\n{log}")
+                raise LocalClusterError(f"the gateway did not start within {START_S:.0f} s\n{log}")
             time.sleep(_POLL_S)
 
     def _end(self) -> None:

@@ -24,7 +24,7 @@ def test_a_cluster_for_a_test_of_an_application(tmp_path: Path, monkeypatch: pyt
         assert kept is not None
         assert kept.value == b"hello"
         cluster.start(leader)
-        with pytest.raises(ValueError, match=f"node {leader} runs"):
+        with pytest.raises(ValueError, match=f"node {leader} is already running"):
             cluster.start(leader)
         with SyncClient(cluster.endpoint(leader), timeout_s=20) as again:
             kept = again.kv.get(b"greeting").kv

@@ -44,10 +44,10 @@ def test_who_has_no_certificate_is_not_let_in_and_told_why(cluster: LocalCluster
         ca_file=cluster.tls.ca_file, cert_file=node / "peer.pem", key_file=node / "peer-key.pem"
     )
     for tls, why in (
-        (None, "it may want TLS"),
-        (TlsFiles(ca_file=cluster.tls.ca_file), "and a certificate"),
-        (TlsFiles(ca_file=node / "peer-ca.pem"), "not of the authority that was given"),
-        (of_peer, "and a certificate"),
+        (None, "it may require TLS"),
+        (TlsFiles(ca_file=cluster.tls.ca_file), "and a client certificate"),
+        (TlsFiles(ca_file=node / "peer-ca.pem"), "failed verification against the configured CA"),
+        (of_peer, "and a client certificate"),
     ):
         with (
             SyncClient(cluster.endpoint(1), tls=tls, timeout_s=2) as client,

@@ -63,9 +63,7 @@ class Compare:
         return Compare(kv_pb2.Compare(key=key, exists=False))
 
     def __bool__(self) -> NoReturn:
-        raise TypeError(
-            "the cluster decides whether a comparison holds: give comparisons as a list, not joined by `and`"
-        )
+        raise TypeError("comparisons are evaluated by the cluster: pass them as a list, not joined by `and`")
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -83,4 +83,4 @@ class Range:
 
 def _refuse_previous(return_previous: bool) -> None:
     if return_previous:
-        raise ValueError("a batch does not answer with what keys held: use `txn` for return_previous")
+        raise ValueError("a batch cannot return previous values: use `txn` for return_previous")

@@ -123,7 +123,7 @@ def _operation_result(header: Header, result: kv_pb2.TxnResult) -> TxnOperationR
             return txn_result(header, result.txn)
         case kind:
             raise ValueError(
-                f"a node answered an operation by a result of kind {kind}: it is of a newer version"
+                f"unknown transaction result kind {kind}: the node runs a newer version than this client"
             )
 
 

@@ -163,7 +163,7 @@ def elapsed_s() -> float:
 
 def loss_of(lease_id: int) -> LeaseLost:
     """Returns the error that tells of the loss."""
-    return LeaseLost(f"lease {lease_id} was not renewed in time and has ended, or may have")
+    return LeaseLost(f"lease {lease_id} was not renewed in time and may have expired")
 
 
 class Lost(asyncio.Event):
@@ -242,7 +242,7 @@ class HeldLease:
     def lease_id(self) -> int:
         """What `put(..., lease_id=)` takes. Raises RuntimeError before the block is entered."""
         if not self._lease_id:
-            raise RuntimeError("nothing is held yet: the lease is granted when the block is entered")
+            raise RuntimeError("the lease is not granted until the `with` block is entered")
         return self._lease_id
 
     @property
@@ -263,7 +263,7 @@ class HeldLease:
         if self.is_lost:
             raise loss_of(self._lease_id)
         if self._lease_id and not self._is_held:
-            raise LeaseLost(f"lease {self._lease_id} is not held any more: it was given back")
+            raise LeaseLost(f"lease {self._lease_id} is no longer held: it was released")
 
     async def __aenter__(self) -> Self:
         await self.begin()
@@ -281,8 +281,8 @@ class HeldLease:
         way: two would hold one lease."""
         if self._loop is not None:
             raise RuntimeError(
-                "this was entered before, perhaps by another task or thread, and is held once: make another "
-                "one for each block, as in `async with client.lock(name)`"
+                "this context manager is single-use and was already entered, possibly by another task or "
+                "thread: create one for each block, as in `async with client.lock(name)`"
             )
         self._loop = asyncio.get_running_loop()
         sent_s, self._lease_id = await self._releases.take(self._grant, self._give_back)

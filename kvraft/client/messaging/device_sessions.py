@@ -96,6 +96,6 @@ class OwnSession:
 
 def _expired(why: KvraftError) -> Unavailable:
     return Unavailable(
-        f"The receiver's session was not renewed in time and has ended, or may have: receive again. {why}",
+        f"The receiver's session was not renewed in time and may have expired: call `receive` again. {why}",
         reason="SESSION_EXPIRED",
     )

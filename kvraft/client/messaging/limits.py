@@ -14,7 +14,7 @@ def check_id(name: str, value: str, bytes_max: int) -> None:
     characters."""
     size_bytes = len(_encoded(name, value))
     if not 1 <= size_bytes <= bytes_max:
-        raise ValueError(f"{name} has {size_bytes:,} bytes: give 1 to {bytes_max}")
+        raise ValueError(f"{name} has {size_bytes:,} bytes: expected 1 to {bytes_max}")
     if any(ord(letter) < 0x20 or ord(letter) == 0x7F for letter in value):
         raise ValueError(f"{name} has a control character")
 
@@ -23,21 +23,19 @@ def check_text(name: str, value: str, bytes_max: int) -> None:
     """Raises ValueError if a text, which may be empty, is too long."""
     size_bytes = len(_encoded(name, value))
     if size_bytes > bytes_max:
-        raise ValueError(f"{name} has {size_bytes:,} bytes: give at most {bytes_max:,}")
+        raise ValueError(f"{name} has {size_bytes:,} bytes: expected at most {bytes_max:,}")
 
 
 def check_number(name: str, value: float, least: float, most: float) -> None:
     """Raises ValueError unless a number lies between its ends; NaN does not."""
     if not least <= value <= most:
-        raise ValueError(f"{name} is {value:,}: give {least:,} to {most:,}")
+        raise ValueError(f"{name} is {value:,}: expected {least:,} to {most:,}")
 
 
 def _encoded(name: str, value: str) -> bytes:
     if not isinstance(value, str):
-        raise TypeError(f"{name} is of type {type(value).__name__}: give a str")
+        raise TypeError(f"{name} is of type {type(value).__name__}: expected a str")
     try:
         return value.encode()
     except UnicodeEncodeError as error:
-        raise ValueError(
-            f"{name} has half of a character at position {error.start} (a lone surrogate), which is no text"
-        ) from None
+        raise ValueError(f"{name} is not valid Unicode: lone surrogate at position {error.start}") from None

@@ -188,7 +188,7 @@ class OutgoingMessage:
     def to_request(self) -> message_pb2.SendMessageRequest:
         """Raises ValueError."""
         if (self.to == "") == (self.group == ""):
-            raise ValueError("a message is for a user or for a group: give `to` or `group`")
+            raise ValueError("a message needs exactly one destination: `to` or `group`")
         if self.text is not None and self.payload:
             raise ValueError("a message has a text or a payload, not both")
         kind = self.content_type

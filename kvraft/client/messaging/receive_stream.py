@@ -139,7 +139,7 @@ class ReceiveStream:
     async def detach_all(self) -> None:
         """Ends the current attachments as `close` does, but allows new ones."""
         runner, devices = self._runner, list(self._devices.values())
-        closed = Unavailable("The client was closed while it received.", reason="CANCELLED")
+        closed = Unavailable("The client was closed while receiving messages.", reason="CANCELLED")
         if devices:
             patience_s = min(DETACH_S, self._failover.timeout_s)
             await asyncio.wait([each.leave(closed) for each in devices], timeout=patience_s)
@@ -296,8 +296,8 @@ class _Listening:
             if self.is_over or not self._is_superseded:
                 raise
             return Unavailable(
-                f"ReceiveMessages at {self._endpoint.address} failed: it brings nothing, and the other nodes "
-                "follow another leader [NOT_LEADER].",
+                f"ReceiveMessages at {self._endpoint.address} failed: the stream is idle and the other nodes "
+                "follow a different leader [NOT_LEADER].",
                 reason="NOT_LEADER",
             )
         finally:

@@ -153,8 +153,8 @@ class _Acks:
         for seq, waiter in self.confirming.items():
             if not waiter.done():
                 text = (
-                    f"Receiving ended before the acknowledgement of message {seq} was confirmed: it may have "
-                    f"been applied, else the message comes again.{why}"
+                    f"The receiver stopped before the acknowledgement of message {seq} was confirmed. "
+                    f"If it was not applied, the message will be redelivered.{why}"
                 )
                 failure: KvraftError
                 if isinstance(error, RefusedError):
@@ -191,7 +191,7 @@ class Receiver:
 
     def __aiter__(self) -> AsyncGenerator[ReceivedMessage, None]:
         if self._is_iterated:
-            raise RuntimeError("this receiver was iterated over before: call `receive` again for another one")
+            raise RuntimeError("a receiver can be iterated only once: call `receive` again")
         self._is_iterated = True
         return self._reception.messages()
 
@@ -276,7 +276,8 @@ class Reception:
     async def _end(self) -> None:
         """Says what is still to be said, and lets go in good order."""
         ended = Unavailable(
-            "Receiving has ended; the message was not acknowledged, and comes again.", reason="CANCELLED"
+            "The receiver has stopped; the message was not acknowledged and will be redelivered.",
+            reason="CANCELLED",
         )
         try:
             if self._stream.is_attached(self._attachment_id):

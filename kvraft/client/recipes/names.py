@@ -23,6 +23,6 @@ def named_key(kind: str, name: str) -> bytes:
     encoded = name.encode()
     if not 0 < len(encoded) <= _NAME_BYTES_MAX or b"\x00" in encoded:
         raise ValueError(
-            f"{name!r} is not a name: give 1 to {_NAME_BYTES_MAX} bytes of UTF-8 without a zero byte"
+            f"invalid name {name!r}: expected 1 to {_NAME_BYTES_MAX} bytes of UTF-8 without a NUL byte"
         )
     return f"kvraft/{kind}/".encode() + encoded

@@ -57,7 +57,7 @@ class Place:
         except LeaseNotFound as error:
             raise _lost(lease_id) from error
         if not taken.succeeded:
-            raise LeaseLost(f"{self.key!r} was written by somebody else; nothing was acquired")
+            raise LeaseLost(f"{self.key!r} was written by another client; nothing was acquired")
         self.revision = taken.header.revision
 
     async def _predecessor(self) -> KeyValue | None:
@@ -146,4 +146,4 @@ async def first_place(kv: Kv, keys: KeyRange) -> KeyValue | None:
 
 
 def _lost(lease_id: int) -> LeaseLost:
-    return LeaseLost(f"lease {lease_id} ended while its holder waited for its turn; nothing was acquired")
+    return LeaseLost(f"lease {lease_id} was lost while waiting in the queue; nothing was acquired")

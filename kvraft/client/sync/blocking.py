@@ -126,7 +126,7 @@ class LoopThread:
         moment leaves nothing behind. Raises ClientClosed, also when the client is closed meanwhile;
         RuntimeError in the thread itself, which would wait for itself."""
         if self.is_this:
-            raise RuntimeError("a callback of the client must not call it: hand over to another thread")
+            raise RuntimeError("cannot call the client from one of its callbacks: use another thread")
         if not self.is_stopped:
             self._binding.check_process()
         call = _Call(begin)
@@ -152,7 +152,7 @@ class LoopThread:
         """Ends the thread, and with ClientClosed whatever other threads wait for. Raises ClientClosed if
         another thread has done it."""
         if self.is_this:
-            raise RuntimeError("a callback of the client must not close it: hand over to another thread")
+            raise RuntimeError("cannot close the client from one of its callbacks: use another thread")
         if not self._stopped.acquire(blocking=False):
             raise ClientClosed
         last = _Call(self._end_all)

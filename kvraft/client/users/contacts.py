@@ -90,7 +90,7 @@ class ContactUpdate:
                     raise ValueError(f"mute_until of contact {self.contact_id!r} has no time zone")
                 message.contact.mute_until.FromDatetime(self.mute_until)
         if not message.update_mask.paths:
-            raise ValueError(f"nothing is to be set of contact {self.contact_id!r}")
+            raise ValueError(f"the update of contact {self.contact_id!r} sets no fields")
         return message
 
 

@@ -213,7 +213,7 @@ class Groups:
             request.group.data = data
             request.update_mask.paths.append("data")
         if not request.update_mask.paths:
-            raise ValueError(f"nothing is to be set of group {group_id!r}")
+            raise ValueError(f"the update of group {group_id!r} sets no fields")
         header, response = await write(self._pipeline, "update_group", request)
         return GroupResult(header, Group.of(response.group))
 

@@ -169,7 +169,7 @@ class Sessions:
             page_size=page_size, page_token=page_token, consistency=level, min_revision=min_revision
         )
         if (user_id != "") == (lease_id != 0):
-            raise ValueError("give a user_id or a lease_id")
+            raise ValueError("pass either a user_id or a lease_id")
         if user_id:
             request.user_id = user_id
         else:
@@ -192,7 +192,7 @@ class Sessions:
         """Watches the sessions of 1 to 1,000 users, or of a lease, from a revision on; without one, from now
         on. Raises ValueError unless one of the two is given."""
         if bool(user_ids) == bool(lease_id):
-            raise ValueError("give user_ids or a lease_id")
+            raise ValueError("pass either user_ids or a lease_id")
         return SessionWatch(
             self._failover,
             user_ids=tuple(user_ids),

@@ -57,7 +57,7 @@ class BackgroundTask:
 def broken(call: str, failure: BaseException | None, *, writes: bool) -> InternalError:
     """Returns what a call hears whose task failed by a bug."""
     error = InternalError(
-        f"{call} failed by a fault of the library: {failure!r}. Please report it.",
+        f"{call} failed because of a bug in the client library: {failure!r}. Please report it.",
         reason="INTERNAL",
         applied="unknown" if writes else "no",
     )

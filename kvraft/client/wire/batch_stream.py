@@ -166,7 +166,7 @@ class BatchStream:
     def _too_late(self, call: WriteCall | ReadCall, *, maybe_applied: bool) -> KvraftError:
         writes = isinstance(call, WriteCall)
         failure = None if self._failure is None else self._failure(call.name, writes)
-        waited = f"{call.name} was not answered within {call.timeout_s:g} s."
+        waited = f"{call.name} timed out after {call.timeout_s:g} s."
         if maybe_applied:
             if isinstance(failure, OutcomeUnknown):
                 return failure
@@ -176,7 +176,7 @@ class BatchStream:
                 f"{waited} It may have been applied: read before writing again.", reason="DEADLINE_EXCEEDED"
             )
         if failure is not None and failure.applied == "no":
-            failure.add_note(f"Tried again for {call.timeout_s:g} s.")
+            failure.add_note(f"Retried for {call.timeout_s:g} s.")
             return failure
         outcome = " It was not applied." if writes else ""
         return DeadlineExceeded(f"{waited}{outcome}", reason="DEADLINE_EXCEEDED")
@@ -254,7 +254,8 @@ class BatchStream:
     def _registered(self, failure: KvraftError | None) -> None:
         if failure is not None and is_retried(failure) and failure.reason != UNIMPLEMENTED:
             self._failure = lambda name, _: Unavailable(
-                f"{name} was not applied: the client has no number yet. {failure}", reason=failure.reason
+                f"{name} was not applied: the client could not register with the cluster. {failure}",
+                reason=failure.reason,
             )
         elif failure is not None:
             while self.writes:
@@ -407,7 +408,7 @@ class BatchStream:
         for call in batch.calls:
             call.fail(
                 OutcomeUnknown(
-                    f"{call.name} was sent and its answer lost, and the cluster has forgotten the client. "
+                    f"The response to {call.name} was lost, and the client's registration has expired. "
                     "It may have been applied: read before writing again.",
                     reason="UNKNOWN_CLIENT",
                 )
@@ -445,7 +446,7 @@ def _in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     guess."""
     if maybe_applied and error.applied == "no":
         return OutcomeUnknown(
-            f"{error} But it was under way then, and may have been applied: read before writing again.",
+            f"{error} The write was in flight and may have been applied: read before writing again.",
             reason=error.reason,
         )
     return error
@@ -454,7 +455,7 @@ def _in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
 def _closed(call: WriteCall | ReadCall) -> KvraftError:
     if isinstance(call, WriteCall) and call.batch is not None and call.batch.maybe_applied:
         return OutcomeUnknown(
-            f"{call.name} was under way when the client was closed. It may have been applied.",
+            f"{call.name} was in flight when the client was closed. It may have been applied.",
             reason="CANCELLED",
         )
     return Unavailable(f"{call.name} was not sent before the client was closed.", reason="CANCELLED")

@@ -14,9 +14,10 @@ import weakref
 from kvraft.client.errors import ClientClosed
 
 _FORKED = (
-    "{what}, and a fork does not carry gRPC over. Make the client in the process that uses it, and begin "
-    'that process by "spawn": multiprocessing.get_context("spawn"), ProcessPoolExecutor(mp_context=...). Of '
-    "a server that forks its workers, make it in their start hook, and none before"
+    "{what}, and gRPC is not fork-safe. Create the client in the process that uses it, and "
+    'start that process with "spawn": multiprocessing.get_context("spawn"), '
+    "ProcessPoolExecutor(mp_context=...). In a pre-fork server, create clients only in the "
+    "workers, for example in the post-fork hook"
 )
 
 
@@ -79,7 +80,7 @@ class Binding:
         """Raises RuntimeError after a fork."""
         if self._forks != PROCESS.forks:
             raise RuntimeError(
-                _FORKED.format(what=f"this client was made in process {self._pid}, before a fork")
+                _FORKED.format(what=f"this client was created in process {self._pid}, before a fork")
             )
 
     def check(self) -> asyncio.AbstractEventLoop:
@@ -95,10 +96,10 @@ class Binding:
             raise ClientClosed
         self.check_process()
         if self._loop is not None:
-            ended = " which is closed," if self._loop.is_closed() else ""
+            ended = " (now closed)" if self._loop.is_closed() else ""
             raise RuntimeError(
-                f"this client belongs to another event loop,{ended} the one in which it was first used. "
-                "Make one in each event loop (with several asyncio.run, in each of them), or use "
-                "SyncClient, which has a loop of its own for all threads"
+                f"this client belongs to another event loop{ended}, in which it was first used. Create one "
+                "client per event loop (per asyncio.run call), or use SyncClient, which works from any "
+                "thread"
             )
         self._loop = loop

@@ -30,8 +30,8 @@ def parse_endpoints(given: str | Sequence[str], *, encrypted: bool = False) -> t
     text = given if isinstance(given, str) else ",".join(given)
     scheme, other = ("https://", "http://") if encrypted else ("http://", "https://")
     if other in text:
-        why = "certificates are given" if encrypted else "no authority of the nodes is given (tls, --ca-file)"
-        raise ValueError(f"{text!r}: {other} does not fit: {why}")
+        why = "TLS is configured" if encrypted else "no CA certificate is configured (tls, --ca-file)"
+        raise ValueError(f"{text!r}: cannot use {other} because {why}")
     endpoints = tuple(
         part.strip().removeprefix(scheme).removesuffix("/") for part in text_files.split_list(text) or [""]
     )
@@ -40,7 +40,7 @@ def parse_endpoints(given: str | Sequence[str], *, encrypted: bool = False) -> t
             continue
         host, _, port = endpoint.rpartition(":")
         if not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
-            raise ValueError(f"{endpoint!r} is not an endpoint: write host:port,host:port,...")
+            raise ValueError(f"{endpoint!r} is not an endpoint: expected host:port,host:port,...")
         if ":" in host and not (host.startswith("[") and host.endswith("]")):
             raise ValueError(f"{endpoint!r} is not an endpoint: write an IPv6 address as [address]:port")
     return endpoints
@@ -172,7 +172,7 @@ async def answer(call: Awaitable[AnswerT], timeout_s: float) -> AnswerT:
         async with asyncio.timeout(timeout_s):
             return await call
     except TimeoutError:
-        raise failed(grpc.StatusCode.DEADLINE_EXCEEDED, "nothing came in time") from None
+        raise failed(grpc.StatusCode.DEADLINE_EXCEEDED, "no response before the timeout") from None
     except asyncio.CancelledError:
         task = asyncio.current_task()
         if task is None or task.cancelling():

@@ -58,7 +58,7 @@ class Failover:
             and tls is None
             and not all(is_local(each) or is_loopback(each) for each in addresses)
         ):
-            raise ValueError("a token goes over encrypted links only: say whom you trust (tls, --ca-file)")
+            raise ValueError("a token requires TLS: configure the CA certificate (tls, --ca-file)")
         self._endpoints = tuple(Endpoint(address, self.links) for address in addresses)
         self._in_use = _InUse()
         self._in_use.index = number % len(self._endpoints)
@@ -157,5 +157,5 @@ class Failover:
 
 def _timeout(timeout_s: float) -> float:
     if timeout_s <= 0:
-        raise ValueError(f"timeout_s is {timeout_s}: give the seconds a call may take")
+        raise ValueError(f"timeout_s is {timeout_s}: expected a positive number of seconds")
     return timeout_s

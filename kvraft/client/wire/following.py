@@ -128,9 +128,9 @@ async def follow(
         except grpc.aio.AioRpcError as status:
             error = error_from_status(status, call=feed.name, writes=False, endpoint=endpoint.address)
             if error.reason == "SLOW_CONSUMER":
-                error = _unavailable(feed, endpoint, "the node let go of a reader that was slow")
+                error = _unavailable(feed, endpoint, "the node disconnected a slow consumer")
             elif began and not follows and error.reason == "DEADLINE_EXCEEDED":
-                error = _unavailable(feed, endpoint, "the node follows no leader", reason="NO_LEADER")
+                error = _unavailable(feed, endpoint, "the node has no leader", reason="NO_LEADER")
         finally:
             call.cancel()
         if isinstance(error, Compacted):
@@ -151,8 +151,8 @@ def _unavailable(
 
 def _compacted(feed: Feed[ResponseT, ChangeT], oldest_revision: int) -> Compacted:
     return Compacted(
-        f"No node has the changes back to where the watch has to go on [COMPACTED]. {feed.read_again}, and "
-        "watch from the revision after that of the answer. The oldest revision to watch from is "
-        f"{oldest_revision}.",
+        "The revision that the watch needs has been compacted on every node [COMPACTED]. "
+        f"{feed.read_again}, then watch from the response's revision + 1. The oldest available "
+        f"revision is {oldest_revision}.",
         oldest_revision=oldest_revision,
     )

@@ -173,8 +173,8 @@ class Leader:
             await asyncio.wait(asked)
         if elsewhere is None:
             raise rejection or Unavailable(
-                "no endpoint tells who leads the cluster [NO_LEADER]. Check with `kvctl status` that a "
-                "majority of the nodes is up.",
+                "no endpoint reports a leader [NO_LEADER]. Check with `kvctl status` that a majority of "
+                "the nodes is up.",
                 reason="NO_LEADER",
             )
         self._term, address = elsewhere

@@ -67,7 +67,7 @@ class Pacing:
             self._failed = error
         self._strangers = self._strangers + 1 if error.reason == UNIMPLEMENTED else 0
         if self.left_s <= self._attempt_min_s or self._strangers == self._endpoint_count:
-            self._failed.add_note(f"Tried again for {self._timeout_s:g} s.")
+            self._failed.add_note(f"Retried for {self._timeout_s:g} s.")
             raise self._failed
         self._failures += 1
         if self._failures % self._endpoint_count == 0:

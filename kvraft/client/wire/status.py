@@ -49,10 +49,12 @@ ANSWER_GONE = frozenset({Reason.ANSWER_ERASED.name, Reason.ANSWER_TOO_LARGE.name
 # behind it.
 _BROKEN = ("Internal error from Core", "Received RST_STREAM")
 _HANDSHAKES = {
-    "WRONG_VERSION_NUMBER": "it speaks no TLS: call it without certificates",
-    "CERTIFICATE_VERIFY_FAILED": "its certificate is not of the authority that was given",
-    "is not in peer certificate": "its certificate is for another host",
-    "Socket closed": "it closed the connection at once; it may want TLS (tls, --ca-file), and a certificate",
+    "WRONG_VERSION_NUMBER": "the server does not use TLS: connect without certificates",
+    "CERTIFICATE_VERIFY_FAILED": "the server certificate failed verification against the configured CA",
+    "is not in peer certificate": "the server certificate is for another host",
+    "Socket closed": (
+        "the server closed the connection; it may require TLS (tls, --ca-file) and a client certificate"
+    ),
 }
 """What the end of a connection that never was means, by a part of what gRPC says."""
 # gRPC says so when no connection could be made, or no address be found, to send the call over.
@@ -63,7 +65,7 @@ _REQUEST_TOO_LARGE = ("CLIENT: Sent message larger than max", "SERVER: Received 
 
 _IN_DOUBT = {
     True: "It may have been applied: read before writing again.",
-    False: "It may have been applied: make the same call again, which is safe.",
+    False: "It may have been applied: it is safe to retry the same call.",
 }
 """By whether a repetition could do harm."""
 

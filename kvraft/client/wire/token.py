@@ -47,10 +47,10 @@ def _read(file: Path) -> Headers:
     try:
         return _headers_of(text_files.decode(file.read_bytes(), str(file)).strip())
     except OSError as error:
-        raise ValueError(f"{file}: the token cannot be read: {error.strerror}") from None
+        raise ValueError(f"{file}: cannot read the token: {error.strerror}") from None
 
 
 def _headers_of(token: str) -> Headers:
     if not token or not token.isascii() or not token.isprintable() or " " in token:
-        raise ValueError("the token is empty, or has characters that none has")
+        raise ValueError("the token is empty or contains invalid characters")
     return (("authorization", header_of(token)),)

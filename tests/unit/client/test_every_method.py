@@ -245,7 +245,7 @@ def test_in_another_loop_every_method_says_so(address: str) -> None:
     for method in ASYNC:
         error = asyncio.run(attempt(method, client))
         assert isinstance(error, RuntimeError), (str(method), error)
-        assert "another event loop, which is closed" in str(error), str(method)
+        assert "another event loop (now closed)" in str(error), str(method)
     asyncio.run(client.close())
 
 

@@ -43,7 +43,7 @@ def test_ambiguous_arguments_are_still_refused() -> None:
         client.kv.compare_and_set(b"k", value=None, expected_revision=1)
     with pytest.raises(TypeError):
         ContactUpdate(contact_id="ann", favorite="false")
-    with pytest.raises(ValueError, match="no text"):
+    with pytest.raises(ValueError, match="not valid Unicode"):
         client.contacts.list(b"\xff")
 
 

@@ -20,5 +20,5 @@ def test_a_range_is_shown_by_its_bounds() -> None:
 
 @pytest.mark.parametrize("text", ["", "write", "write:", "own:keys:a", "read:nodes", "admin:keys"])
 def test_what_grants_nothing_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="accesses: read, write, admin"):
+    with pytest.raises(ValueError, match="access levels: read, write, admin"):
         Grant.parse(text)

@@ -43,7 +43,7 @@ def test_a_wrong_key_hurts_no_other_call(address: str) -> None:
             wrong: Any = "a"
             right = [asyncio.ensure_future(client.kv.get(b"a")) for _ in range(10)]
             with pytest.raises(
-                TypeError, match=r"Kv.get\(\): key is a str: give bytes, such as key.encode\(\)"
+                TypeError, match=r"Kv.get\(\): key is a str: expected bytes, such as key.encode\(\)"
             ):
                 await client.kv.get(wrong)
             await asyncio.gather(*right)

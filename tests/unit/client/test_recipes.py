@@ -84,7 +84,7 @@ def test_locks_of_other_names_are_other_locks() -> None:
 def test_not_everything_is_a_name(name: str) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         for make in (client.lock, client.election, client.barrier):
-            with pytest.raises(ValueError, match="not a name"):
+            with pytest.raises(ValueError, match="invalid name"):
                 make(name)
 
     with_client(scenario)

@@ -165,7 +165,7 @@ def test_a_node_that_has_lost_its_leader_is_left(pair: Pair) -> None:
 
 def test_where_no_node_follows_a_leader_it_ends_after_the_timeout(server: FakeServer, node: FakeNode) -> None:
     node.watches += [[Response(header=header(4, leader_id=0), watch_id=1, created=True)]]
-    with pytest.raises(Unavailable, match="follows no leader"):
+    with pytest.raises(Unavailable, match="has no leader"):
         watch(server.endpoint, 1, timeout_s=0.15)
 
 

@@ -43,7 +43,7 @@ def test_one_of_many_tasks_enters(make: Callable[[Client], AbstractAsyncContextM
 
             ends = await asyncio.gather(enter(), enter(), enter(), return_exceptions=True)
             assert Counter(map(type, ends)) == {int: 1, RuntimeError: 2}
-            with pytest.raises(RuntimeError, match="make another one for each"):
+            with pytest.raises(RuntimeError, match="create one for each"):
                 await enter()
 
     with_endpoints(scenario)
@@ -72,9 +72,9 @@ def test_one_of_many_threads_enters(make: Callable[[SyncClient], AbstractContext
 def test_what_is_not_entered_says_so(make: Callable[[Client], Any]) -> None:
     async def scenario(endpoints: str) -> None:
         async with Client(endpoints) as client:
-            with pytest.raises(RuntimeError, match="when the block is entered"):
+            with pytest.raises(RuntimeError, match="until the `with` block is entered"):
                 make(client).lease_id  # noqa: B018 - it raises
-            with pytest.raises(RuntimeError, match="when the block is entered"):
+            with pytest.raises(RuntimeError, match="until the `with` block is entered"):
                 client.lock("l").fencing_token  # noqa: B018 - it raises
 
     with_endpoints(scenario)

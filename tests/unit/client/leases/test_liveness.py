@@ -145,7 +145,7 @@ def test_it_is_held_as_long_as_the_clock_says_so(enter: Callable, clock: Clock) 
             clock.now_s += TTL_S * 0.99
             assert not held.lost.is_set()
             held.check()
-        with pytest.raises(LeaseLost, match="given back"):
+        with pytest.raises(LeaseLost, match="was released"):
             held.check()
 
     with_client(scenario)

@@ -131,7 +131,7 @@ def test_a_receiver_whose_own_session_expired_may_begin_again(
             with pytest.raises(KvraftError) as under_way:
                 await first.ack()
             assert isinstance(under_way.value, Unavailable | OutcomeUnknown)
-            with pytest.raises(Unavailable, match="receive again"):
+            with pytest.raises(Unavailable, match="call `receive` again"):
                 _ = [message async for message in messages]
             again = [message.text async for message in taken(client, 2)]
             assert again == ["1", "2"]

@@ -232,7 +232,7 @@ def test_a_refused_message_is_handed_out_again() -> None:
     [
         ({"reason": "x" * 257}, "256"),
         ({"reason": "é" * 129}, "256"),
-        ({"reason": "half \ud83d"}, "half of a character"),
+        ({"reason": "half \ud83d"}, "lone surrogate"),
         ({"delay_s": 7_200}, "3,600"),
         ({"delay_s": -1}, "3,600"),
         ({"delay_s": float("nan")}, "finite"),
@@ -276,7 +276,7 @@ def test_a_receiver_that_breaks_a_limit_never_reaches_the_stream_of_the_others(a
         await send(client, "1")
         async with receiving(client) as messages:
             await take(messages, 1)
-            with pytest.raises(ValueError, match=r"give|character"):
+            with pytest.raises(ValueError, match=r"expected|character|surrogate"):
                 client.messages.receive(**{"user_id": "bob", "device_id": "phone"} | arguments)
 
     with_client(scenario)
@@ -521,7 +521,7 @@ def test_a_client_that_is_closed_ends_what_receives() -> None:
             waiting = asyncio.create_task(take(messages, 1))
             await asyncio.sleep(0)
             await client.close()
-            with pytest.raises(Unavailable, match="closed while it received"):
+            with pytest.raises(Unavailable, match="closed while receiving"):
                 await waiting
             with pytest.raises(Unavailable):
                 await message.ack()

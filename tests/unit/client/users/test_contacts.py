@@ -86,7 +86,7 @@ def test_a_contact_is_created_changed_shown_and_deleted() -> None:
 
 def test_an_update_that_is_wrong_is_refused_here_or_by_the_cluster() -> None:
     async def scenario(_served: OneNode, client: Client) -> None:
-        with pytest.raises(ValueError, match="nothing is to be set"):
+        with pytest.raises(ValueError, match="sets no fields"):
             await client.contacts.update("alice", ContactUpdate(contact_id="bob"))
         naive = datetime(2030, 1, 31)
         with pytest.raises(ValueError, match="time zone"):

@@ -111,7 +111,7 @@ def test_failures_have_their_classes() -> None:
             with pytest.raises(kind) as failed:
                 await work
             assert (failed.value.reason, failed.value.applied) == (reason, "no")
-        with pytest.raises(ValueError, match="nothing is to be set"):
+        with pytest.raises(ValueError, match="sets no fields"):
             await groups.update("g")
 
     with_client(scenario)
