@@ -1,50 +1,45 @@
-"""The library an application imports to use a kvraft cluster.
+"""The Python client library for kvraft.
 
     async with Client("10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001") as client:
-        written = await client.kv.put(b"greeting", b"hello")
-        answer = await client.kv.get(b"greeting")
+        await client.kv.put(b"greeting", b"hello")
+        result = await client.kv.get(b"greeting")
 
     with SyncClient("127.0.0.1:7001") as client:
         client.kv.put(b"greeting", b"hello")
 
-Its rooms:
+Create one client per process and event loop, after any fork, and share it between concurrent calls.
 
-    client, errors       what a program begins with, and how a call can fail
-    results, consistency, listing    what answers and reads have in common
-    arguments            checks what a caller gives, by the annotations that the caller sees
+- Every call returns or raises `KvraftError` within `timeout_s`. For streams, the timeout limits the time
+  without progress.
+- `KvraftError.applied` is "no" only if the call certainly had no effect; otherwise it is "unknown".
+- Calls are retried, with failover, until the timeout. The cluster deduplicates writes by request ID. A write
+  that was sent but has no response by the deadline raises `OutcomeUnknown`.
+- Concurrent calls are batched automatically.
+- The client stays on one endpoint while it works, preferring the leader, so that reads do not alternate
+  between nodes with different replication lag.
+
+Modules:
+
+    client, errors       `Client` and its exceptions
+    results, listing     shared result types and pagination
+    consistency          read consistency levels
+    arguments            argument validation based on type annotations
     coercions            other argument types, accepted for compatibility
-    lazily, releases     what a client is made of, and what it holds until it is closed
-    cluster, rates       what the nodes say about themselves, and how much they do
-    backup_stream        all that they hold, as a file
-    auth                 who may do what
-    kv/                  keys and values: reads, writes, transactions, watches
-    leases/              leases, and how one is held while a block runs
-    users/               devices and sessions, prekeys, contacts, groups, and users as a whole
-    messaging/           messages: sent, received, and left in queues
-    recipes/             locks, elections and barriers, made of keys and leases
-    sync/                all of it for code without an event loop
-    wire/                how calls reach a node, whatever becomes of the nodes
+    lazily, releases     import of services on first use; release of held resources
+    cluster, rates       status, membership, maintenance and throughput
+    backup_stream        backup downloads
+    auth                 authentication and RBAC
+    kv/                  reads, writes, transactions and watches
+    leases/              leases and automatic renewal
+    users/               devices, sessions, prekeys, contacts, groups, export and erasure
+    messaging/           sending, receiving and queue management
+    recipes/             locks, elections and barriers
+    sync/                the blocking client
+    wire/                connections, batching, retries and failover
 
-A call flows through a few files. `kv.keyspace` turns arguments into a message of `kvraft.v1` and the answer
-into the dataclasses of `results`; `wire.pipeline` sends it together with others, as part of one of the
-`wire.batches`. What is no single command or key (ranges, leases, the status) takes a call of its own:
-`wire.failover` carries it to an endpoint, and to the next one if that is safe. `wire.status` turns a failed
-attempt into one of `errors`. A module is imported with the first use of what it has (`lazily`).
-
-What a caller may rely on:
-
-- Every call ends within `timeout_s`, with a result or with a `KvraftError`. A stream may take
-  as long as it likes, but is never without progress for longer than that.
-- `KvraftError.applied` says "no" or "unknown", never a guess.
-- Reads and writes are repeated, here or at another endpoint, until the deadline. Writes are numbered
-  (`wire.registration`), so however often one is sent, it is applied once. `OutcomeUnknown` is left for a
-  write that was sent and got no answer before its deadline.
-- Calls that run at the same time travel together (`wire.pipeline`): call concurrently, and do not batch.
-- One endpoint is used for as long as it works, the leader if it is among them, so that a client's reads
-  do not jump between nodes that have come differently far.
-
-One client serves any number of concurrent calls; make one per process and event loop, after
-any fork.
+A service such as `kv.keyspace` converts arguments to `kvraft.v1` messages and responses to dataclasses.
+`wire.pipeline` batches writes and single-key reads; other calls go through `wire.failover` as separate RPCs.
+`wire.status` converts failures to exceptions.
 """
 
 from __future__ import annotations

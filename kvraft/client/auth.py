@@ -29,22 +29,22 @@ _MARK = "kvr1_"
 
 
 class Access(StrEnum):
-    """What one may do. Each includes the one before."""
+    """An access level. Each level includes the lower ones."""
 
     READ = "read"
     WRITE = "write"
     ADMIN = "admin"
-    """To export and erase users, to operate the cluster, to change rights."""
+    """Permission to export and erase users, operate the cluster or change permissions."""
 
 
 class Resource(StrEnum):
-    """What belongs to nobody."""
+    """A cluster-wide resource on which access can be granted."""
 
     CLUSTER = "cluster"
     AUTH = "auth"
-    """Who may do what."""
+    """The RBAC configuration."""
     ALL_DATA = "all-data"
-    """Everything that is stored, of everybody: to read it is to make backups."""
+    """All stored data. Backups require read access to it."""
 
 
 _ACCESSES = {
@@ -64,7 +64,7 @@ _RESOURCE_OF = {number: resource for resource, number in _RESOURCES.items()}
 @checked
 @dataclass(frozen=True, slots=True)
 class Users:
-    """Users and groups whose ids begin with `prefix`, with all that is theirs; empty: all of them."""
+    """The users and groups whose IDs start with `prefix`, with their data. An empty prefix matches all."""
 
     prefix: str = ""
 
@@ -72,13 +72,13 @@ class Users:
 @checked
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Something that one may do, such as `Grant(Access.WRITE, KeyRange.prefix(b"config/"))`."""
+    """A permission, such as `Grant(Access.WRITE, KeyRange.prefix(b"config/"))`."""
 
     access: Access
     scope: KeyRange | Users | Resource
 
     def __str__(self) -> str:
-        """As `parse` takes it; a range of keys that has no prefix by its bounds."""
+        """Returns the format that `parse` accepts, or the bounds of a key range that is not a prefix."""
         match self.scope:
             case KeyRange() as keys:
                 shown = keys.start.decode(errors="backslashreplace")
@@ -92,7 +92,7 @@ class Grant:
 
     @classmethod
     def parse(cls, text: str) -> Grant:
-        """Reads `write:keys:PREFIX`, `read:users:PREFIX` or `admin:cluster`. Raises ValueError."""
+        """Parses `write:keys:PREFIX`, `read:users:PREFIX` or `admin:cluster`. Raises ValueError."""
         access, _, scope = text.partition(":")
         kind, has_prefix, prefix = scope.partition(":")
         try:
@@ -135,7 +135,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class AuthRole:
-    """What several principals may do alike."""
+    """A named set of permissions that can be assigned to principals."""
 
     name: str
     grants: tuple[Grant, ...]
@@ -143,26 +143,26 @@ class AuthRole:
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """Somebody who calls: a service, or an operator."""
+    """The identity of a service or an operator."""
 
     name: str
     roles: tuple[str, ...]
     operations_per_second: int = 0
-    """How many they may ask of each node; 0: any number."""
+    """Rate limit per node (0: unlimited)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Issuer:
-    """Who signs tokens for end users."""
+    """A trusted issuer of JWTs for end users."""
 
     name: str
-    """What stands in `iss` of its tokens."""
+    """The `iss` claim of the issuer's tokens."""
     audience: str
-    """What has to stand in `aud`."""
+    """The audience that tokens must contain."""
     jwks: str
-    """Its public keys, as a JSON Web Key Set."""
+    """The issuer's public keys, as a JSON Web Key Set."""
     operations_per_second: int = 0
-    """How many each user may ask of each node; 0: any number."""
+    """Rate limit per user and node (0: unlimited)."""
     jwks_url: str = ""
     """The URL from which the nodes refresh `jwks`, if any."""
     audience_claim: str = ""
@@ -171,7 +171,7 @@ class Issuer:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """What is known of a token; its secret is not."""
+    """The metadata of a token, without its secret."""
 
     token_id: str
     principal: str
@@ -194,24 +194,24 @@ class Token:
 class WhoAmIResult:
     header: Header
     enabled: bool
-    """Whether rights count."""
+    """Whether authentication and RBAC are enabled."""
     principal: str
-    """Empty: nobody in particular."""
+    """Name of the authenticated principal; empty if there is none."""
     roles: tuple[str, ...]
     grants: tuple[Grant, ...]
     expire_time: datetime | None
-    """Of the token that was shown, if one was."""
+    """Expiry time of the caller's token; None without a token."""
 
 
 @dataclass(frozen=True, slots=True)
 class AuthState:
-    """Everything that is set."""
+    """The complete authentication and RBAC configuration."""
 
     header: Header
     enabled: bool
-    """Whether rights count."""
+    """Whether authentication and RBAC are enabled."""
     roles: tuple[AuthRole, ...]
-    """Those that are there by themselves first."""
+    """All roles, built-in roles first."""
     principals: tuple[Principal, ...]
     tokens: tuple[Token, ...]
     issuers: tuple[Issuer, ...]
@@ -222,12 +222,12 @@ class CreateTokenResult:
     header: Header
     token_id: str
     token: str
-    """What to show. Nobody else has it, and it cannot be read again."""
+    """The secret token. It is not stored and cannot be retrieved later."""
 
 
 @checked
 class Auth:
-    """Who may do what. Nothing of it counts until `enable`."""
+    """`client.auth`: authentication and RBAC. Permissions are not enforced until `enable` is called."""
 
     __slots__ = ("_failover", "_pipeline")
 
@@ -236,7 +236,7 @@ class Auth:
         self._pipeline = pipeline
 
     async def who_am_i(self) -> WhoAmIResult:
-        """Tells as whom this client calls, and what it may do."""
+        """Returns this client's identity and permissions."""
         response = await self._failover.call(_WHO_AM_I, auth_pb2.WhoAmIRequest())
         return WhoAmIResult(
             Header.of(response.header),
@@ -248,8 +248,8 @@ class Auth:
         )
 
     async def can(self, grant: Grant) -> bool:
-        """Tells whether this client may do all of this, as a node judges it. Raises InvalidArgument if it is
-        nothing that can be granted."""
+        """Asks a node whether this client has the given permissions in full. Raises InvalidArgument for an
+        invalid grant."""
         request = auth_pb2.WhoAmIRequest(can=grant.to_message())
         return (await self._failover.call(_WHO_AM_I, request)).can
 
@@ -283,38 +283,38 @@ class Auth:
         )
 
     async def enable(self) -> Header:
-        """Enables authentication and RBAC, also on open streams. Raises
-        FailedPrecondition (NO_ADMIN) while no token is valid that may change them."""
+        """Enables authentication and RBAC, including on open streams. Raises FailedPrecondition (NO_ADMIN) if
+        no valid token has permission to administer auth."""
         return await self._write("enable_auth", auth_pb2.EnableAuthRequest())
 
     async def disable(self) -> Header:
-        """Lets everybody do everything who reaches a node."""
+        """Disables authentication and RBAC. Every client that can connect gets full access."""
         return await self._write("disable_auth", auth_pb2.DisableAuthRequest())
 
     async def update_role(self, name: str, grants: Sequence[Grant]) -> Header:
-        """Creates a role, or replaces all that it grants."""
+        """Creates a role or replaces all of its grants."""
         role = auth_pb2.AuthRole(name=name, grants=[grant.to_message() for grant in grants])
         return await self._write("update_role", auth_pb2.UpdateRoleRequest(role=role))
 
     async def delete_role(self, name: str) -> Header:
-        """Deletes a role: whoever has it loses what it grants. Raises NotFound."""
+        """Deletes a role. Principals with the role lose its permissions. Raises NotFound."""
         return await self._write("delete_role", auth_pb2.DeleteRoleRequest(role=name))
 
     async def update_principal(
         self, name: str, roles: Collection[str], *, operations_per_second: int = 0
     ) -> Header:
-        """Creates a principal, or replaces their roles. `operations_per_second`: how many they may ask of
-        each node, but for what frees room; 0: any number. Raises NotFound if there is no such role."""
+        """Creates a principal or replaces its roles. `operations_per_second` is a rate limit per node (0:
+        unlimited); operations that free space are exempt. Raises NotFound for an unknown role."""
         principal = auth_pb2.Principal(name=name, roles=roles, operations_per_second=operations_per_second)
         return await self._write("update_principal", auth_pb2.UpdatePrincipalRequest(principal=principal))
 
     async def delete_principal(self, name: str) -> Header:
-        """Deletes a principal with their tokens. Raises NotFound."""
+        """Deletes a principal and its tokens. Raises NotFound."""
         return await self._write("delete_principal", auth_pb2.DeletePrincipalRequest(principal=name))
 
     async def create_token(self, principal: str, *, days: float = 90.0, note: str = "") -> CreateTokenResult:
-        """Makes a token that stands for a principal for so many days, at most 366. The old one is valid until
-        it ends or is deleted, so that it can be replaced without a gap. Raises NotFound."""
+        """Creates a token for a principal, valid for at most 366 days. Existing tokens stay valid until they
+        expire or are deleted, which allows rotation without downtime. Raises NotFound."""
         token = _MARK + secrets.token_urlsafe(32)
         request = auth_pb2.CreateTokenRequest(
             principal=principal, sha256=hashlib.sha256(token.encode()).digest(), note=note
@@ -324,7 +324,7 @@ class Auth:
         return CreateTokenResult(header, response.token_id, token)
 
     async def delete_token(self, token_id: str) -> Header:
-        """Ends a token. Raises NotFound."""
+        """Revokes a token. Raises NotFound."""
         return await self._write("delete_token", auth_pb2.DeleteTokenRequest(token_id=token_id))
 
     async def update_issuer(
@@ -353,7 +353,7 @@ class Auth:
         return await self._write("update_issuer", auth_pb2.UpdateIssuerRequest(issuer=issuer))
 
     async def delete_issuer(self, name: str) -> Header:
-        """Lets nobody in any more for whom this issuer has signed. Raises NotFound."""
+        """Deletes an issuer, so that its JWTs are no longer accepted. Raises NotFound."""
         return await self._write("delete_issuer", auth_pb2.DeleteIssuerRequest(issuer=name))
 
     async def _write(self, kind: str, request: Message) -> Header:

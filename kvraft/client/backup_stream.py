@@ -21,23 +21,22 @@ _BACKUP = Method("/kvraft.v1.ClusterService/Backup", backup_pb2.BackupResponse.F
 
 @dataclass(frozen=True, slots=True)
 class BackupChunk:
-    """Some bytes of the file of a backup."""
+    """A chunk of a backup file."""
 
     data: bytes
     progress: float
-    """How much of the state has come, about, from 0 to 1."""
+    """Approximate fraction of the state received, from 0 to 1."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackupStream:
-    """Iterates over the bytes of a backup's file: `async for chunk in client.cluster.backup(): ...`.
+    """Iterates over the chunks of a backup file: `async for chunk in client.cluster.backup(): ...`.
 
-    It is of one revision, with everything that was acknowledged before. What came is a backup only if the
-    iteration ends by itself: if the node fails on the way there is nothing to go on from, and it raises. Then
-    begin again, with an empty file.
+    The backup is a snapshot at one revision and includes all previously acknowledged writes. It is valid only
+    if the iteration completes. A failed stream cannot be resumed: start again with an empty file.
 
-    Raises KvraftError, DeadlineExceeded when nothing came for `timeout_s`; the time between two chunks that
-    the caller takes does not count.
+    Raises KvraftError, or DeadlineExceeded after waiting `timeout_s` for a chunk. Time spent in the caller's
+    code does not count.
     """
 
     _failover: Failover = field(repr=False)
@@ -49,7 +48,7 @@ class BackupStream:
                 yield chunk
 
     async def pages(self) -> AsyncGenerator[tuple[BackupChunk], None]:
-        """Yields each chunk by itself."""
+        """Yields one page per chunk."""
         attempts = self._failover.attempts()
         while True:
             endpoint = await attempts.next()

@@ -52,23 +52,22 @@ class _Shared:
 
 @checked
 class Client:
-    """A client of one cluster, for one event loop.
+    """An asyncio client for one cluster. It connects on the first call.
 
-    `endpoints` is "host:port,host:port,...", or a list of such, some or all of the nodes; `timeout_s` is what
-    a call may take with all its repetitions, `with_timeout` makes it another. Connects with the first call;
-    in plaintext, unless `tls` says where the authority of the nodes lies, and the certificate that this
-    client shows. `token` says who calls, if the cluster wants to know; a Path is a file, which is read again
-    when it changes. Without `register` writes have no numbers, and the cluster keeps nothing of the client:
-    for programs that write once or twice. A write whose answer is lost is not sent again then, but of unknown
-    outcome. With `zone` reads that need no leader (`STALE`, `AtLeast`) go to a node whose label `zone` is the
-    same, if one works.
+    - `endpoints`: some or all of the nodes, as "host:port,host:port,..." or a list.
+    - `tls`: the CA certificate and, for mTLS, the client certificate and key. The default is plaintext.
+    - `token`: a bearer token, or the Path of a token file, which is reloaded when it changes.
+    - `timeout_s`: the timeout of each call in seconds, including retries. See also `with_timeout`.
+    - `register`: whether to register with the cluster, which then deduplicates retried writes by request ID.
+      If False, the cluster stores no client state, and a write whose response is lost raises OutcomeUnknown
+      instead of being retried.
+    - `zone`: prefer nodes with this `zone` label for `STALE` and `AtLeast` reads.
+    - `idempotency_keys`: instead of registering, send each batch of writes with a random key, which the
+      cluster stores for a day. Retries are safe, and a short-lived program saves two round trips.
 
-    With `idempotency_keys`, the client does not register; each batch of writes carries a random key, which
-    the cluster stores for a day. Retries are safe, and a short-lived program saves two round trips.
-
-    It belongs to the process that made it and to the event loop of its first call: in another one every call
-    raises RuntimeError. A process that was forked from one that had used a client can have none.
-    Raises TypeError, ValueError, RuntimeError.
+    A client is bound to the process that created it and the event loop of its first call; calls from any
+    other raise RuntimeError. A process forked after its parent used a client cannot create one. Raises
+    TypeError, ValueError or RuntimeError.
     """
 
     def __init__(
@@ -90,9 +89,11 @@ class Client:
         self._releases = Releases(timeout_s)
 
     def with_timeout(self, timeout_s: float) -> Self:
-        """Returns the same client for calls that may take another time, over the same connections:
-        `await client.with_timeout(0.5).kv.get(b"key")`. It costs a few microseconds; keep it where it is used
-        often. Closing either closes both. Raises ValueError."""
+        """Returns a view of this client with a different timeout: `client.with_timeout(0.5).kv.get(b"key")`.
+
+        The view shares the client's connections, takes a few microseconds to create and can be reused.
+        Closing either closes both. Raises ValueError.
+        """
         other = object.__new__(type(self))
         other._failover = self._failover.with_timeout(timeout_s)
         other._pipeline = self._pipeline.with_timeout(timeout_s)
@@ -153,53 +154,56 @@ class Client:
 
     @lazily
     def auth(self) -> Auth:
-        """Who may do what."""
+        """Authentication and RBAC."""
         from kvraft.client.auth import Auth
 
         return Auth(self._failover, self._pipeline)
 
     @lazily
     def admin(self) -> Admin:
-        """Users as a whole."""
+        """User export and erasure, consistency checks and the audit log."""
         from kvraft.client.users.admin import Admin
 
         return Admin(self._failover, self._pipeline)
 
     @lazily
     def cluster(self) -> Cluster:
-        """What the nodes say about themselves."""
+        """Cluster status, membership and maintenance."""
         from kvraft.client.cluster import Cluster
 
         return Cluster(self._failover)
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The addresses, as given."""
+        """The configured endpoint addresses."""
         return self._failover.addresses
 
     def lock(self, name: str, *, ttl_s: float = 10.0) -> Lock:
-        """Returns a lock among all clients, lost when it is not renewed for `ttl_s`. Raises ValueError."""
+        """Returns a distributed lock that expires if it is not renewed for `ttl_s`. Raises ValueError."""
         from kvraft.client.recipes import Lock
 
         return Lock(self.kv, self.lease, name, ttl_s)
 
     def election(self, name: str) -> Election:
-        """Returns an election among all clients. Raises ValueError."""
+        """Returns the leader election with this name. Raises ValueError."""
         from kvraft.client.recipes import Election
 
         return Election(self.kv, self.lease, name)
 
     def barrier(self, name: str) -> Barrier:
-        """Returns a barrier for all clients. Raises ValueError."""
+        """Returns the distributed barrier with this name. Raises ValueError."""
         from kvraft.client.recipes import Barrier
 
         return Barrier(self.kv, self._releases, name)
 
     async def close(self) -> None:
-        """Says what was acknowledged and detaches what receives, gives back what is held (leases, locks,
-        leaderships, sessions of gateways), ends the calls under way and disconnects. May be repeated. In a
-        forked process, or after the end of its event loop, there is nothing left to disconnect.
-        Raises RuntimeError in another event loop while its own runs."""
+        """Closes the client. Idempotent.
+
+        Flushes acknowledgements, detaches receivers, releases held leases, locks, leaderships and gateway
+        sessions, fails in-flight calls and disconnects. After a fork, or once the client's event loop is
+        closed, there is nothing to disconnect. Raises RuntimeError if called from another event loop while
+        the client's loop is running.
+        """
         binding = self._failover.binding
         if binding.is_closed:
             return

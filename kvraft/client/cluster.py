@@ -62,21 +62,21 @@ class Member:
     client_address: str
     peer_address: str
     learner: bool
-    """Whether it replicates without a vote."""
+    """Whether the member replicates the log without voting."""
     match_index: int
     """On the leader: the last index known to be durable on this member."""
     active: bool
-    """On the leader: whether it was heard of within an election timeout."""
+    """On the leader: whether the member responded within the last election timeout."""
     standby: bool = False
-    """Of a learner: whether it stays one until it is promoted."""
+    """Whether the member remains a learner until it is explicitly promoted."""
     labels: Mapping[str, str] = field(default_factory=dict)
     incarnation: int = 0
-    """Names the data directory that it has come with; 0: it was not heard yet."""
+    """ID of the member's data directory (0: the member has not connected yet)."""
     version: str = ""
-    """With which the leader has last heard it; empty: not yet."""
+    """The kvraft version that the member last reported to the leader; empty if unknown."""
     feature_level_min: int = 0
     feature_level_max: int = 0
-    """The feature levels that this version can do."""
+    """Highest feature level that the node's version supports."""
 
     @classmethod
     def of(cls, message: cluster_pb2.Member) -> Member:
@@ -98,19 +98,19 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class AddMemberResult:
-    """A place in the cluster for a new node."""
+    """A newly added member and its invitation."""
 
     header: Header
     member: Member
     invitation: str
-    """What the node is to be started with: `kvraft serve --join`. Good for one data directory."""
+    """The argument for `kvraft serve --join`. Valid for one data directory."""
     serve_flags: tuple[str, ...] = ()
     """Further flags for `kvraft serve`: the TLS settings of the responding node, or `--insecure`."""
 
 
 @dataclass(frozen=True, slots=True)
 class UpdateMemberResult:
-    """A member as it is now."""
+    """The member after the update."""
 
     header: Header
     member: Member
@@ -118,36 +118,36 @@ class UpdateMemberResult:
 
 @dataclass(frozen=True, slots=True)
 class FinalizeUpgradeResult:
-    """What became of the cluster's feature level, or would."""
+    """The cluster's feature level before and after finalization, or its dry run."""
 
     header: Header
     previous_level: int
     feature_level: int
-    """Equal to the one before if there was nothing to raise."""
+    """The new feature level; unchanged if there was nothing to finalize."""
 
 
 class AlarmKind(StrEnum):
-    """What an alarm is about."""
+    """The type of an alarm."""
 
     UNKNOWN = "unknown"
-    """A kind this version of the library does not know; its message still says what to do."""
+    """A type unknown to this client version. See the alarm's message."""
     NO_SPACE = "no-space"
-    """The member has less free disk than its reserve, or more state than its quota: writes that grow the
-    state are refused. Or its disk is full, and it takes no writes."""
+    """Free disk space is below the reserve, or the state exceeds its quota, so writes that grow the state are
+    rejected. A member with a full disk accepts no writes."""
     SPACE_LOW = "space-low"
-    """It will soon have no space."""
+    """The member is close to running out of space."""
     MEMBER_DOWN = "member-down"
-    """It does not answer the leader."""
+    """The member does not respond to the leader."""
     NO_LEADER = "no-leader"
-    """It knows no leader."""
+    """The member has no leader."""
     DIVERGED = "diverged"
     """The member's state differs from a majority's at the same index."""
     CLOCK_SKEW = "clock-skew"
-    """The member's clock, or the cluster's time, is far from what most voters take for the time."""
+    """The member's clock or the cluster time differs significantly from the clocks of most voters."""
     PEER_REFUSED = "peer-refused"
-    """The member, or somebody in its name, sent what no correct node sends. It was refused."""
+    """An invalid peer message sent under the member's ID was rejected."""
     CERTIFICATE_EXPIRING = "certificate-expiring"
-    """A certificate is near the end of its lifetime."""
+    """A certificate expires soon."""
     TLS_MISCONFIGURED = "tls-misconfigured"
     """A certificate or its renewal fails validation, or clients and peers share a CA."""
 
@@ -167,14 +167,14 @@ _ALARM_KINDS = {
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """A condition that stays until it is mended."""
+    """A fault condition that stays active until its cause is resolved."""
 
     kind: AlarmKind
     member_id: int
     message: str
-    """For people: what happened and what to do."""
+    """Human-readable description and remedy."""
     since: datetime = datetime(1970, 1, 1, tzinfo=UTC)
-    """When the node that tells it noticed, by its clock."""
+    """When the reporting node detected the condition, by its own clock."""
 
     @classmethod
     def of(cls, message: cluster_pb2.Alarm) -> Alarm:
@@ -188,18 +188,18 @@ class Alarm:
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What a node has done since it started."""
+    """A node's load statistics. Counters start at 0 when the node starts."""
 
     operations: int
-    """What clients have asked it for."""
+    """Number of operations requested by clients."""
     calls_open: int
-    """Calls under way, streams among them."""
+    """Number of in-flight calls, including streams."""
     command_counts: tuple[int, ...]
-    """How many commands took at most as long as the same place of `command_seconds_max` says until they were
-    applied; the last count is of those that took longer."""
+    """Histogram of the time until commands were applied: one count per upper bound in `command_seconds_max`,
+    followed by the count of slower commands."""
     command_seconds_max: tuple[float, ...]
     receivers: int
-    """Devices to which it delivers; only the leader does."""
+    """Number of devices receiving messages from this node. Only the leader delivers."""
     watches: int
 
     @classmethod
@@ -216,7 +216,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Status:
-    """What a node knows about itself and its cluster."""
+    """The status of a node and its view of the cluster."""
 
     header: Header
     version: str
@@ -227,13 +227,13 @@ class Status:
     first_log_index: int
     last_log_index: int
     state_digest: int
-    """Of the whole state at `applied_index`; equal on every node at equal indexes."""
+    """Digest of the state at `applied_index`. All nodes have the same digest at the same index."""
     flushed_index: int
     """The log index up to which the state is durable in LMDB."""
     state_bytes: int
-    """What the rows take in LMDB's file: this is what `state_quota_bytes` limits."""
+    """Bytes in use in the LMDB file. `state_quota_bytes` limits this value."""
     state_file_bytes: int = 0
-    """Of that file, which never becomes smaller by itself; what is free in it is used again."""
+    """Size of the LMDB file. Free pages are reused, but the file does not shrink automatically."""
     history_bytes: int = 0
     memory_table_bytes: int
     log_bytes: int
@@ -241,14 +241,14 @@ class Status:
     members: tuple[Member, ...]
     alarms: tuple[Alarm, ...]
     feature_level: int = 0
-    """Of the cluster: what every member can do, and clients may ask for."""
+    """The cluster's feature level, which determines the features available to clients."""
     feature_level_min: int = 0
     feature_level_max: int = 0
-    """The feature levels that the version of this node can do."""
+    """Highest feature level that the node's version supports."""
     compacted_bytes: int | None = None
-    """While the state is being copied into a smaller file: how much is there already."""
+    """Bytes copied so far by a running state compaction; otherwise None."""
     load: Load | None = None
-    """If it was asked for."""
+    """Load statistics, if `with_load` was set."""
 
     @classmethod
     def of(cls, message: cluster_pb2.StatusResponse) -> Status:
@@ -293,17 +293,17 @@ def alarms_of(statuses: Iterable[Status]) -> list[Alarm]:
 
 @dataclass(frozen=True, slots=True)
 class LogHash:
-    """What a node says of committed entries of its log: equal entries have equal hashes on every node."""
+    """The hash of a range of committed log entries, for comparison between nodes."""
 
     header: Header
     first_index: int
-    """Of the entries that were hashed: later than was asked for if the log begins there."""
+    """First index hashed. Higher than requested if the log starts later."""
     last_index: int
-    """Earlier than was asked for if they are many bytes, or not applied yet. Before `first_index`: none
-    was."""
+    """Last index hashed. Lower than requested if the range is too large or not yet applied, and lower than
+    `first_index` if no entries were hashed."""
     log_hash: int
     state_digest: int | None
-    """Of the state when `last_index` had been applied; None: the node does not remember it."""
+    """Digest of the state at `last_index`; None if the node no longer has it."""
 
     @classmethod
     def of(cls, message: cluster_pb2.HashLogResponse) -> LogHash:
@@ -318,8 +318,8 @@ class LogHash:
 
 @checked
 class Cluster:
-    """`client.cluster`. The status comes whether or not there is a leader; members change one at a time, and
-    each change is answered when it is committed."""
+    """`client.cluster`: status, membership and maintenance. Status calls need no leader. Membership changes
+    run one at a time and return when committed."""
 
     __slots__ = ("_failover",)
 
@@ -327,10 +327,10 @@ class Cluster:
         self._failover = failover
 
     async def status(self, endpoint: str | None = None, *, with_load: bool = False) -> Status:
-        """Returns the state of the node at `endpoint`, asked once; `None`: of one that answers. `with_load`:
-        and what it does.
+        """Returns the status of the node at `endpoint` without retrying, or by default of any available node.
+        `with_load` adds load statistics.
 
-        Raises KvraftError, and ValueError if the client has no such endpoint.
+        Raises KvraftError, or ValueError if `endpoint` is not one of the client's endpoints.
         """
         request = cluster_pb2.StatusRequest(with_load=with_load)
         if endpoint is None:
@@ -338,7 +338,7 @@ class Cluster:
         return Status.of(await self._failover.call_at(endpoint, _STATUS, request))
 
     async def status_of_all(self, *, with_load: bool = False) -> dict[str, Status | KvraftError]:
-        """Asks every endpoint at the same time; for one that does not answer, why."""
+        """Queries all endpoints concurrently and returns a status or an error for each."""
 
         async def ask(endpoint: str) -> Status | KvraftError:
             try:
@@ -350,29 +350,29 @@ class Cluster:
         return dict(zip(addresses, await asyncio.gather(*map(ask, addresses)), strict=True))
 
     async def hash_log(self, endpoint: str, first_index: int, last_index: int) -> LogHash:
-        """Returns the hash of these entries in the log of the node at `endpoint`, or of as many as it hashes
-        at once.
+        """Hashes a range of log entries on the node at `endpoint`. The node may shorten a large range.
 
-        Raises KvraftError, and ValueError if the client has no such endpoint.
+        Raises KvraftError, or ValueError if `endpoint` is not one of the client's endpoints.
         """
         request = cluster_pb2.HashLogRequest(first_index=first_index, last_index=last_index)
         return LogHash.of(await self._failover.call_at(endpoint, _HASH_LOG, request))
 
     async def compact_state(self, endpoint: str) -> Header:
-        """Has the node at `endpoint` begin to copy its state into a smaller file, without what deleted rows
-        have left free. It serves meanwhile; `Status.compacted_bytes` tells how far it is.
+        """Starts compacting the state file of the node at `endpoint` to reclaim free space. The node keeps
+        serving requests and reports progress in `Status.compacted_bytes`.
 
-        Raises ResourceExhausted (NO_SPACE) if the copy has no room there, KvraftError, and ValueError if the
-        client has no such endpoint.
+        Raises ResourceExhausted (NO_SPACE) if the disk cannot hold the compacted copy, another KvraftError,
+        or ValueError if `endpoint` is not one of the client's endpoints.
         """
         request = cluster_pb2.CompactStateRequest()
         return Header.of((await self._failover.call_at(endpoint, _COMPACT, request)).header)
 
     async def alarms(self) -> list[Alarm]:
-        """Returns what is wrong with the cluster now, the oldest first, as all endpoints together know it.
+        """Returns the active alarms from all endpoints, oldest first.
 
-        Some things only the leader sees: give the client the endpoints of all nodes. An alarm ends by itself
-        when its cause does. Raises KvraftError if no endpoint answers."""
+        Only the leader detects some alarms, so configure every node as an endpoint. An alarm clears
+        automatically when its cause is resolved. Raises KvraftError if no endpoint responds.
+        """
         answers = (await self.status_of_all()).values()
         statuses = [answer for answer in answers if not isinstance(answer, KvraftError)]
         if not statuses:
@@ -380,9 +380,8 @@ class Cluster:
         return alarms_of(statuses)
 
     def backup(self, *, key: bytes | None = None) -> BackupStream:
-        """Reads the whole state at one revision, to be iterated over as the bytes of a file that `kvraft
-        restore` takes; encrypted with `key`, if there is one. `BackupStream` says what happens when the node
-        fails on the way. Raises ValueError for a key of less than 32 bytes."""
+        """Streams a backup file for `kvraft restore`, encrypted with `key` if one is given. See
+        `BackupStream` for failure handling. Raises ValueError if the key is shorter than 32 bytes."""
         from kvraft.backup.frames import KEY_BYTES_MIN
         from kvraft.client.backup_stream import BackupStream
 
@@ -398,10 +397,11 @@ class Cluster:
         labels: Mapping[str, str] | None = None,
         standby: bool = False,
     ) -> AddMemberResult:
-        """Gives a new node a place in the cluster, and tells what it is to be started with.
+        """Adds a member and returns the invitation with which to start it.
 
-        It is sent everything, and votes as soon as it keeps up; a standby only when it is promoted. Raises
-        KvraftError."""
+        The member becomes a voter once it has caught up; a standby must be promoted explicitly. Raises
+        KvraftError.
+        """
         request = cluster_pb2.AddMemberRequest(
             client_address=client_address, peer_address=peer_address, labels=labels, standby=standby
         )
@@ -419,8 +419,7 @@ class Cluster:
         peer_address: str = "",
         labels: Mapping[str, str] | None = None,
     ) -> UpdateMemberResult:
-        """Says where a member is reached, and how it is labelled; what is not given stays. Raises
-        KvraftError."""
+        """Changes a member's addresses or labels. Omitted fields are unchanged. Raises KvraftError."""
         request = cluster_pb2.UpdateMemberRequest(
             member_id=member_id,
             client_address=client_address,
@@ -432,33 +431,33 @@ class Cluster:
         return UpdateMemberResult(Header.of(response.header), Member.of(response.member))
 
     async def promote_member(self, member_id: int) -> Header:
-        """Lets a learner vote. Raises KvraftError."""
+        """Promotes a learner to voter. Raises KvraftError."""
         request = cluster_pb2.PromoteMemberRequest(member_id=member_id)
         return Header.of((await self._failover.call(_PROMOTE, request)).header)
 
     async def reseed_member(self, member_id: int) -> Header:
-        """Lets a member that is stopped, and whose data is lost or wrong, come back with an empty data
-        directory. Raises KvraftError."""
+        """Allows a stopped member whose data is lost or corrupt to rejoin with an empty data directory.
+        Raises KvraftError."""
         request = cluster_pb2.ReseedMemberRequest(member_id=member_id)
         return Header.of((await self._failover.call(_RESEED, request)).header)
 
     async def remove_member(self, member_id: int) -> Header:
-        """Takes a node out of the cluster for ever. Raises KvraftError."""
+        """Permanently removes a member from the cluster. Raises KvraftError."""
         request = cluster_pb2.RemoveMemberRequest(member_id=member_id)
         return Header.of((await self._failover.call(_REMOVE, request)).header)
 
     async def transfer_leadership(self, member_id: int = 0) -> Header:
-        """Has another voter lead, the one that lacks least if none is named; `leader_id` of the answer does.
-        Raises KvraftError."""
+        """Transfers leadership to another voter, by default the most up-to-date one. The response's
+        `leader_id` is the new leader. Raises KvraftError."""
         request = cluster_pb2.TransferLeadershipRequest(member_id=member_id)
         return Header.of((await self._failover.call(_TRANSFER, request)).header)
 
     async def finalize_upgrade(self, *, dry_run: bool = False) -> FinalizeUpgradeResult:
-        """Raises the cluster's feature level once every node runs the new version, so that what it brings may
-        be used; older versions do not start any more. `dry_run` only tells what would come of it.
+        """Increases the cluster's feature level after all nodes are upgraded. This enables new features and
+        prevents older versions from starting. `dry_run` reports the result without applying it.
 
-        Raises RefusedError (MEMBER_TOO_OLD), which names the members that run an older version, and
-        KvraftError."""
+        Raises RefusedError (MEMBER_TOO_OLD), which lists the outdated members, or another KvraftError.
+        """
         request = cluster_pb2.FinalizeUpgradeRequest(dry_run=dry_run)
         response = await self._failover.call(_FINALIZE, request)
         return FinalizeUpgradeResult(

@@ -11,21 +11,21 @@ from kvraft.v1 import common_pb2
 
 @dataclass(frozen=True, slots=True)
 class Linearizable:
-    """Sees every write that was acknowledged before the read began (Raft dissertation 6.4)."""
+    """Reads reflect every write acknowledged before the read started (Raft dissertation 6.4)."""
 
 
 @checked
 @dataclass(frozen=True, slots=True)
 class AtLeast:
-    """Sees at least `revision`, such as that of an own write; needs no leader. Waits for the
-    revision, and raises DeadlineExceeded (REVISION_NOT_REACHED) if it does not come."""
+    """Reads reflect at least `revision`, for example to read your own writes, and need no leader. The node
+    waits for the revision; on timeout the read raises DeadlineExceeded (REVISION_NOT_REACHED)."""
 
     revision: int
 
 
 @dataclass(frozen=True, slots=True)
 class Stale:
-    """Sees whatever the asked node has applied. Needs no leader, never waits, may be old."""
+    """Reads return the node's local state, which may be out of date. They need no leader and never wait."""
 
 
 Consistency = Linearizable | AtLeast | Stale

@@ -16,14 +16,14 @@ from kvraft.api.reasons import Applied
 
 
 class KvraftError(Copyable):
-    """A call failed. The message says what happened, where, whether it was applied, and what to do."""
+    """Base class of call failures. The message gives the cause, endpoint, outcome and remedy."""
 
     applied: Applied
-    """"no": nothing was and nothing will be changed by the call. "unknown": a write may have been
-    applied, or may still be."""
+    """ "no" if the call had no effect and never will; "unknown" if a write may have been applied or may be
+    applied later."""
     reason: str
-    """In capitals: the server's (NO_LEADER, OVERLOADED, ...), or the library's CONNECT_FAILED,
-    CONNECTION_LOST and MESSAGE_TOO_LARGE, or the name of a gRPC code where no reason was given."""
+    """Machine-readable cause: a server reason (such as NO_LEADER), a client reason (CONNECT_FAILED,
+    CONNECTION_LOST, MESSAGE_TOO_LARGE), or else the name of the gRPC status code."""
 
     def __init__(self, message: str, *, reason: str, applied: Applied) -> None:
         super().__init__(message)
@@ -33,7 +33,7 @@ class KvraftError(Copyable):
 
 @dataclass(frozen=True, slots=True)
 class FieldViolation:
-    """What is wrong with one field of a request."""
+    """A validation error in one request field."""
 
     field: str
     """Path in the request message, such as `operations[3].put.key`."""
@@ -41,7 +41,7 @@ class FieldViolation:
 
 
 class InvalidArgument(KvraftError):
-    """The request itself is wrong; repeating it is useless."""
+    """The request is invalid. Do not retry it."""
 
     violations: tuple[FieldViolation, ...]
 
@@ -58,19 +58,18 @@ class Unavailable(KvraftError):
 
 
 class DeadlineExceeded(KvraftError):
-    """The call was not finished in time and is known not to be applied: a read, or a write that
-    was given up before it was proposed."""
+    """A read timed out, or a write timed out before it was proposed. Not applied."""
 
     def __init__(self, message: str, *, reason: str) -> None:
         super().__init__(message, reason=reason, applied="no")
 
 
 class ResourceExhausted(KvraftError):
-    """A limit of the cluster refused the call. Not applied, and not repeated by the library: that
-    would add to the load."""
+    """The call exceeded a cluster limit and was not applied. The client does not retry it, to avoid adding
+    load."""
 
     retry_after_s: float | None
-    """The pause the server asks for; `None` if waiting will not help."""
+    """Backoff requested by the server, in seconds; None if waiting will not help."""
 
     def __init__(self, message: str, *, reason: str, retry_after_s: float | None) -> None:
         super().__init__(message, reason=reason, applied="no")
@@ -78,10 +77,10 @@ class ResourceExhausted(KvraftError):
 
 
 class Compacted(KvraftError):
-    """A watch was to begin, or go on, with changes that no node keeps any more."""
+    """A watch cannot start or resume because every node has compacted the revision it needs."""
 
     oldest_revision: int
-    """The first revision that some node can still be watched from."""
+    """Oldest revision from which a watch can start on any node."""
 
     def __init__(self, message: str, *, oldest_revision: int) -> None:
         super().__init__(message, reason="COMPACTED", applied="no")
@@ -89,9 +88,9 @@ class Compacted(KvraftError):
 
 
 class OutcomeUnknown(KvraftError):
-    """A write was sent and its answer was lost: it may have been applied, or may still be.
+    """The response to a write was lost. The write may have been applied or may be applied later.
 
-    Read the key before writing again, or write with `compare_and_set`, which can be repeated safely.
+    Read the key before writing again, or use `compare_and_set`, which is safe to retry.
     """
 
     def __init__(self, message: str, *, reason: str) -> None:
@@ -99,70 +98,69 @@ class OutcomeUnknown(KvraftError):
 
 
 class LeaseNotFound(KvraftError):
-    """The lease that was named does not exist; it may have ended. Nothing was applied."""
+    """The lease does not exist; it may have expired or been revoked. Nothing was applied."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, reason="LEASE_NOT_FOUND", applied="no")
 
 
 class LeaseExists(KvraftError):
-    """The id that was asked for is in use. Nothing was applied."""
+    """The requested lease ID is in use. Nothing was applied."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, reason="LEASE_EXISTS", applied="no")
 
 
 class LeaseLost(KvraftError):
-    """A lease that was held has ended, or may have, and with it the lock or the leadership. What was
-    written under it before stays written."""
+    """A held lease, and any lock or leadership based on it, may have expired or been revoked. Earlier writes
+    are not rolled back."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, reason="LEASE_LOST", applied="no")
 
 
 class RefusedError(KvraftError):
-    """The state did not allow it: `reason` says what (docs/reference/errors.md). Nothing was applied, and the
-    same call will fail again until the state is another."""
+    """The current state does not allow the call; see `reason` (docs/reference/errors.md). Nothing was
+    applied, and retries fail until the state changes."""
 
     def __init__(self, message: str, *, reason: str, applied: Applied = "no") -> None:
         super().__init__(message, reason=reason, applied=applied)
 
 
 class NotFound(RefusedError):
-    """What the call is about does not exist."""
+    """The requested resource does not exist."""
 
 
 class AlreadyExists(RefusedError):
-    """What was to be made is there."""
+    """The resource to be created already exists."""
 
 
 class FailedPrecondition(RefusedError):
-    """Something else has to be done first."""
+    """A precondition of the call is not met."""
 
 
 class PermissionDenied(RefusedError):
-    """The caller, the actor or the sender may not do it."""
+    """The caller, actor or sender lacks the required permission."""
 
 
 class Aborted(RefusedError):
-    """Somebody else was faster, or a session has ended."""
+    """The call conflicted with a concurrent change, or its session has ended."""
 
 
 class OutOfRange(RefusedError):
-    """What was asked for is too old to be known. (Of a watch: `Compacted`.)"""
+    """The requested history is no longer retained. Watches raise `Compacted` instead."""
 
 
 class Unauthenticated(RefusedError):
-    """Nobody valid was shown, or the user was logged out."""
+    """The credentials are missing or invalid, or the user was logged out."""
 
 
 class ClientClosed(Copyable, RuntimeError):
-    """The client is closed. Using it is a mistake of the caller, unless a block ends that outlived its
-    client."""
+    """The client was used after it was closed, or a `with` block outlived its client."""
 
     def __init__(self) -> None:
         super().__init__("the client is closed")
 
 
 class InternalError(KvraftError):
-    """A node failed in a way it should not, or what answered is not a kvraft node."""
+    """An unexpected failure occurred, or the endpoint is not a kvraft node."""

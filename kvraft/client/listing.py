@@ -35,14 +35,14 @@ def whole_list(
 
 @dataclass(frozen=True, slots=True)
 class Listing(Generic[ItemT]):
-    """Iterates over all items of a list: `async for member in client.groups.all_members(...)`.
+    """Iterates over a paginated list: `async for member in client.groups.all_members(...)`.
 
-    A page is read when its first item is wanted, and sees what was written since the page before: an item
-    that is there all the time comes exactly once. Raises KvraftError.
+    Pages are fetched on demand and reflect writes made since the previous page. An item that exists
+    throughout is returned exactly once. Raises KvraftError.
     """
 
     read_page: Callable[[str], Awaitable[tuple[tuple[ItemT, ...], str]]]
-    """From a page's token (empty: the first one) to its items and the token of the next one."""
+    """Takes a page token (empty for the first page) and returns the items and the next token."""
 
     async def __aiter__(self) -> AsyncIterator[ItemT]:
         async for page in self.pages():
@@ -50,7 +50,7 @@ class Listing(Generic[ItemT]):
                 yield item
 
     async def pages(self) -> AsyncGenerator[tuple[ItemT, ...], None]:
-        """Yields the items in the pages in which they come, none of them empty."""
+        """Yields the items in non-empty pages, as received."""
         token = ""
         while True:
             page, token = await self.read_page(token)

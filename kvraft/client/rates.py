@@ -10,20 +10,20 @@ from kvraft.client.cluster import Load, Status
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rates:
-    """What a node did between two looks at it."""
+    """A node's throughput and latency between two status samples."""
 
     operations_per_s: float
-    """That clients asked it for."""
+    """Client operations per second."""
     entries_per_s: float
-    """Of the log, that it applied."""
+    """Log entries applied per second."""
     p50_ms: float | None
-    """So long at most took half of its clients' commands; None: there were none, or it is more than the node
-    counts."""
+    """Upper bound of the median command latency, in milliseconds; None if there were no commands or it
+    exceeds the largest histogram bucket."""
     p99_ms: float | None
 
     @classmethod
     def between(cls, before: Status, now: Status, seconds: float) -> Self:
-        """Takes two answers `with_load`, and the time between them."""
+        """Computes rates from two statuses read with `with_load` and the interval between them."""
         old, new = before.load, now.load
         assert old is not None, "it was asked for"
         assert new is not None, "it was asked for"

@@ -13,41 +13,40 @@ from kvraft.v1 import common_pb2, kv_pb2
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """Who answered, and how far that node had come."""
+    """Response metadata: the responding node and its revision."""
 
     cluster_id: int
     member_id: int
     leader_id: int
-    """The leader that node follows; 0 if it knows none."""
+    """ID of the leader known to the responding node (0: none)."""
     term: int
     revision: int
-    """Of a write: the revision it was given, or that of the unchanged state. Of a read: that of the
-    state that was read."""
+    """The revision that was read or written, or the current revision if a write changed nothing."""
 
     @classmethod
     def of(cls, message: common_pb2.ResponseHeader) -> Header:
         return cls(message.cluster_id, message.member_id, message.leader_id, message.term, message.revision)
 
     def at(self, revision: int) -> Header:
-        """Returns the header of one of several answers that came together."""
+        """Returns the header for one response in a batch."""
         return Header(self.cluster_id, self.member_id, self.leader_id, self.term, revision)
 
 
 @dataclass(frozen=True, slots=True)
 class KeyValue:
-    """A key with its value and its history in three numbers."""
+    """A key-value pair with its metadata."""
 
     key: bytes
     value: bytes
-    """Empty where only keys were asked for."""
+    """The value; empty if `keys_only` was set."""
     create_revision: int
     """The revision that created the key (since it was last deleted)."""
     mod_revision: int
-    """The revision that last wrote the key: what `compare_and_set` compares."""
+    """The revision that last modified the key. `compare_and_set` compares this field."""
     version: int
-    """How often the key was written since it was created; 1 after its creation."""
+    """Number of writes since the key was created, starting at 1."""
     lease_id: int = 0
-    """The lease that the key ends with; 0: none."""
+    """ID of the lease to which the key is attached (0: no lease)."""
 
     @classmethod
     def of(cls, message: kv_pb2.KeyValue) -> KeyValue:
@@ -65,11 +64,11 @@ class KeyValue:
 class PutResult:
     header: Header
     previous: KeyValue | None
-    """What the key held before, if it existed and `return_previous` was asked for."""
+    """The previous key-value pair, if the key existed and `return_previous` was set."""
 
 
 @dataclass(frozen=True, slots=True)
 class GetResult:
     header: Header
     kv: KeyValue | None
-    """`None` if the key does not exist."""
+    """The key-value pair, or None if the key does not exist."""

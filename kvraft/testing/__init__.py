@@ -1,4 +1,4 @@
-"""For the tests of applications: a real cluster, up within two seconds, gone without a trace.
+"""A temporary local cluster for application tests. It starts in about 2 seconds.
 
     from kvraft.client import SyncClient
     from kvraft.testing import LocalCluster
@@ -9,8 +9,8 @@
             cluster.kill(cluster.leader())
             assert client.kv.get(b"greeting").kv.value == b"hello"
 
-Or take the fixture `kvraft_cluster` (`fixtures`), which pytest finds by itself where kvraft is installed. The
-nodes are child processes (`local_cluster`).
+local_cluster        `LocalCluster`, which runs nodes as child processes
+fixtures             the `kvraft_cluster` fixture, which pytest discovers automatically
 """
 
 from kvraft.testing.local_cluster import LocalCluster, LocalClusterError

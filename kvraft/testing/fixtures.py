@@ -11,6 +11,6 @@ from kvraft.testing.local_cluster import LocalCluster
 
 @pytest.fixture(scope="session")
 def kvraft_cluster() -> Iterator[LocalCluster]:
-    """A cluster of three real nodes for the whole session. Tests share its keys: let each use its own."""
+    """A session-scoped three-node cluster. Tests share its key space, so each should use distinct keys."""
     with LocalCluster(nodes=3) as cluster:
         yield cluster

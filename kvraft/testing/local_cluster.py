@@ -40,14 +40,14 @@ _LOG_LINES = 10
 
 
 class LocalClusterError(Exception):
-    """The cluster did not come up; the message holds the last lines of the nodes' logs."""
+    """The cluster failed to start or elect a leader. The message includes the last log lines."""
 
 
 class LocalCluster:
-    """A cluster of `nodes` nodes, with ids from 1, for as long as it is entered.
+    """A single-use context manager that runs `nodes` nodes as child processes, with IDs starting at 1.
 
-    Enter it once. Its processes and what they leave on disk are gone at the end, also where this process is
-    killed. No setting of this process (KVRAFT_ variables, proxies) reaches them.
+    The processes and their data are removed on exit, even if this process is killed. They do not inherit
+    `KVRAFT_` variables or proxy settings.
     """
 
     def __init__(
@@ -70,19 +70,19 @@ class LocalCluster:
 
     @property
     def gateway_url(self) -> str:
-        """Where REST and events are served: "http://host:port"."""
+        """The base URL of the gateway's REST and event APIs."""
         if self._gateway_port is None:
             raise ValueError("this cluster has no gateway: use LocalCluster(gateway=True)")
         return f"http://127.0.0.1:{self._gateway_port}"
 
     @property
     def endpoints(self) -> str:
-        """For `Client` and `SyncClient`: "host:port,host:port,..."."""
+        """The `endpoints` argument for `Client` and `SyncClient`: "host:port,host:port,..."."""
         return ",".join(member.client_address for member in self._members.values())
 
     @property
     def tls(self) -> TlsFiles | None:
-        """For `Client` and `SyncClient`: what they show and trust; None: nothing, as links are plaintext."""
+        """The `tls` argument for `Client` and `SyncClient`; None for a plaintext cluster."""
         return None if self._certificates is None else self._certificates.caller
 
     @property
@@ -113,15 +113,15 @@ class LocalCluster:
 
     @property
     def node_ids(self) -> list[int]:
-        """All of them, running or not."""
+        """The IDs of all nodes, including stopped ones."""
         return list(self._members)
 
     def endpoint(self, node_id: int) -> str:
-        """Returns where one node serves clients."""
+        """Returns a node's client address."""
         return self._members[node_id].client_address
 
     def leader(self) -> int:
-        """Waits for a leader and names it. Raises LocalClusterError."""
+        """Waits for a leader and returns its node ID. Raises LocalClusterError."""
         deadline = time.monotonic() + START_S
         tls = self.tls if self._auth is None else self._auth.admin_tls
         with SyncClient(self.endpoints, tls=tls, timeout_s=1.0) as client:
@@ -136,22 +136,22 @@ class LocalCluster:
         raise LocalClusterError(f"no leader within {START_S:.0f} s\n{self._last_lines()}")
 
     def kill(self, *node_ids: int) -> None:
-        """Kills a node with SIGKILL, as a power cut of one machine."""
+        """Kills nodes with SIGKILL to simulate a crash."""
         for node_id in node_ids:
             self._processes[node_id].kill()
         for node_id in node_ids:
             self._processes[node_id].wait()
 
     def pause(self, node_id: int) -> None:
-        """Stops a node's clock (SIGSTOP): it hears and says nothing."""
+        """Suspends a node with SIGSTOP, so that it stops responding."""
         self._processes[node_id].send_signal(signal.SIGSTOP)
 
     def resume(self, node_id: int) -> None:
-        """Lets a paused node go on."""
+        """Resumes a paused node."""
         self._processes[node_id].send_signal(signal.SIGCONT)
 
     def start(self, node_id: int) -> None:
-        """Starts a node that was killed, with the data it had."""
+        """Restarts a killed node with its existing data."""
         process = self._processes.get(node_id)
         if process is not None and process.poll() is None:
             raise ValueError(f"node {node_id} is already running")
@@ -167,7 +167,7 @@ class LocalCluster:
         )
 
     def log(self, node_id: int) -> str:
-        """Returns what a node has logged."""
+        """Returns a node's log output."""
         return log_path(self._path, node_id).read_text(errors="replace")
 
     def __enter__(self) -> Self:

@@ -1,9 +1,10 @@
-"""Keys and values.
+"""The key-value API.
 
 keyspace             `client.kv`: one method for each RPC of `KvService`
-keys                 ranges of keys
-results              what its calls answer
-operations, compare, txn    what batches and transactions are made of
-range_stream         reads ranges of any size
-watch                follows changes of keys
+keys                 key ranges
+results              result types
+operations           operations for batches and transactions
+compare, txn         conditions and transactions
+range_stream         streaming range reads
+watch                watches on keys
 """

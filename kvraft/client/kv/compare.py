@@ -20,46 +20,48 @@ OperandT = TypeVar("OperandT", bytes, int)
 @checked
 @dataclass(frozen=True, slots=True, eq=False)
 class Compare:
-    """Something that must hold of a key, or of every key of a range that exists (then it also holds where
-    there is none). A key that does not exist has version, revisions and lease 0, and no comparison
-    of its value holds."""
+    """A transaction condition on one key or on every existing key in a range.
+
+    A condition on an empty range is true. A missing key has version, revisions and lease ID 0, and every
+    comparison of its value is false.
+    """
 
     message: kv_pb2.Compare
-    """As it is sent."""
+    """The condition as a protobuf message."""
 
     @staticmethod
     def value(target: bytes | KeyRange) -> Side[bytes]:
-        """The value, compared as unsigned bytes."""
+        """Compares the key's value, as unsigned bytes."""
         return Side(target, "value")
 
     @staticmethod
     def version(target: bytes | KeyRange) -> Side[int]:
-        """How often it was written since it was created."""
+        """Compares the number of writes since the key was created."""
         return Side(target, "version")
 
     @staticmethod
     def create_revision(target: bytes | KeyRange) -> Side[int]:
-        """The revision that created it."""
+        """Compares the revision that created the key."""
         return Side(target, "create_revision")
 
     @staticmethod
     def mod_revision(target: bytes | KeyRange) -> Side[int]:
-        """The revision that last wrote it."""
+        """Compares the revision that last modified the key."""
         return Side(target, "mod_revision")
 
     @staticmethod
     def lease_id(target: bytes | KeyRange) -> Side[int]:
-        """The lease that it ends with; 0: none."""
+        """Compares the ID of the key's lease (0: no lease)."""
         return Side(target, "lease_id")
 
     @staticmethod
     def exists(key: bytes) -> Compare:
-        """The key exists."""
+        """Returns the condition that the key exists."""
         return Compare(kv_pb2.Compare(key=key, exists=True))
 
     @staticmethod
     def missing(key: bytes) -> Compare:
-        """The key does not exist."""
+        """Returns the condition that the key does not exist."""
         return Compare(kv_pb2.Compare(key=key, exists=False))
 
     def __bool__(self) -> NoReturn:
@@ -68,7 +70,7 @@ class Compare:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Side(Generic[OperandT]):  # noqa: PLW1641 - what == makes a comparison cannot be hashed
-    """The left side of a comparison: to be compared by ==, !=, < or >."""
+    """The left operand of a transaction condition. Supports `==`, `!=`, `<` and `>`."""
 
     target: bytes | KeyRange
     field: str

@@ -11,27 +11,27 @@ from kvraft.v1 import kv_pb2
 @checked
 @dataclass(frozen=True, slots=True)
 class KeyRange:
-    """The keys from `start` up to and without `end`, compared as unsigned bytes."""
+    """The keys from `start` (inclusive) to `end` (exclusive), ordered as unsigned bytes."""
 
     start: bytes = b""
-    """Inclusive; empty: from the first key."""
+    """Inclusive lower bound (empty: unbounded)."""
     end: bytes = b""
-    """Exclusive; empty: to the last key."""
+    """Exclusive upper bound (empty: unbounded)."""
 
     @classmethod
     def prefix(cls, prefix: bytes) -> KeyRange:
-        """Returns every key that starts with `prefix`; with an empty one, every key."""
+        """Returns the range of keys that start with `prefix`. An empty prefix matches all keys."""
         head = prefix.rstrip(b"\xff")
         end = head[:-1] + bytes([head[-1] + 1]) if head else b""
         return cls(prefix, end)
 
     @classmethod
     def single(cls, key: bytes) -> KeyRange:
-        """That key alone."""
+        """Returns the range that contains only `key`."""
         return cls(key, key + b"\0")
 
     def after(self, key: bytes, *, reverse: bool) -> KeyRange:
-        """Returns what is left of the range once `key` was reached."""
+        """Returns the remainder of the range after `key`."""
         if reverse:
             return KeyRange(self.start, key)
         return KeyRange(key + b"\0", self.end)

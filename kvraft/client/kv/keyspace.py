@@ -37,12 +37,11 @@ EVERY_KEY = KeyRange()
 
 @checked
 class Kv:
-    """`client.kv`. Keys are 1 to 480 bytes, values at most 1 MiB, a call at most 4 MiB; keys sort as
-    unsigned bytes. Every method raises KvraftError.
+    """`client.kv`: the key-value API. Keys are 1 to 480 bytes and sort as unsigned bytes. Values are limited
+    to 1 MiB and requests to 4 MiB. Every method can raise KvraftError.
 
-    A write that returns is on the disks of a majority. Writes are numbered, so they are sent again until
-    they are answered, and applied once; one that raises says in `applied` what is known about it. Calls
-    that run at the same time share messages: a thousand at once cost little more than one.
+    A successful write is durable on a majority of the nodes. Writes are retried until the timeout and
+    deduplicated by request ID; after an error, check its `applied` field. Concurrent calls are batched.
     """
 
     __slots__ = ("_failover", "_pipeline")
@@ -54,8 +53,8 @@ class Kv:
     async def put(
         self, key: bytes, value: bytes, *, return_previous: bool = False, lease_id: int = 0
     ) -> PutResult:
-        """Stores a value under a key, whether or not the key exists. With a lease the key ends with it, and
-        no longer with the one it was attached to before; raises LeaseNotFound."""
+        """Creates or overwrites a key. `lease_id` attaches the key to that lease, replacing any previous
+        lease. Raises LeaseNotFound."""
         command = pipeline_pb2.WriteCommand()
         put = command.put
         put.key, put.value = key, value
@@ -68,7 +67,7 @@ class Kv:
         return PutResult(header, previous)
 
     async def get(self, key: bytes, *, consistency: Consistency = LINEARIZABLE) -> GetResult:
-        """Reads one key. A key that does not exist is an answer, not an error."""
+        """Reads one key. The result's `kv` is None if the key does not exist."""
         level, min_revision = consistency_fields(consistency)
         response: kv_pb2.GetResponse | pipeline_pb2.ReadResult
         if min_revision or (self._failover.near is not None and consistency is not LINEARIZABLE):
@@ -91,8 +90,8 @@ class Kv:
         return DeleteResult(header, response.deleted, previous)
 
     async def delete_range(self, keys: KeyRange, *, limit: int = 10_000) -> DeleteRangeResult:
-        """Deletes the first `limit` keys (at most 10,000) of a range atomically. Call again while
-        `more`; between two calls others see the range half deleted."""
+        """Atomically deletes the first `limit` keys (at most 10,000) of a range. Call again while the result
+        has `more` set; between calls, readers see a partially deleted range."""
         from kvraft.client.kv.results import DeleteRangeResult
 
         request = kv_pb2.DeleteRangeRequest(range=keys.to_message(), limit=limit)
@@ -111,10 +110,9 @@ class Kv:
         keys_only: bool = False,
         consistency: Consistency = LINEARIZABLE,
     ) -> RangePage:
-        """Reads one page of a range: at most `page_size` keys (1 to 1,000) and about 1 MiB. For the
-        next one give its `next_page_token`, with otherwise the same arguments; later pages are of
-        the same revision or a later one. To read a whole range, `stream_range` is simpler and faster.
-        """
+        """Reads one page of a range: at most `page_size` keys (1 to 1,000) and about 1 MiB. To continue,
+        repeat the call with the result's `next_page_token`. Later pages may reflect later revisions. To read
+        a whole range, `stream_range` is simpler and faster."""
         from kvraft.client.kv.results import RangePage
 
         level, min_revision = consistency_fields(consistency)
@@ -153,8 +151,7 @@ class Kv:
         keys_only: bool = False,
         consistency: Consistency = LINEARIZABLE,
     ) -> RangeStream:
-        """Reads a range of any size in key order, the first `limit` keys of it (0: all), to be
-        iterated over. `RangeStream` says what happens when a node fails on the way."""
+        """Streams the first `limit` keys (0: all) of a range in key order. See `RangeStream` for failover."""
         from kvraft.client.kv.range_stream import RangeStream
 
         return RangeStream(
@@ -174,9 +171,8 @@ class Kv:
         previous: bool = False,
         exclude: Sequence[EventKind] = (),
     ) -> Watch:
-        """Follows the changes of a key or a range of keys, to be iterated over: those of `start_revision` and
-        after it, or (0) those from now on; `previous`: with what the keys held before. `Watch` says what
-        happens when a node fails on the way."""
+        """Watches a key or range from `start_revision` inclusive (0: from now). With `previous`, events
+        include the previous key-value pair. See `Watch` for failover."""
         from kvraft.client.kv.watch import Watch
 
         return Watch(
@@ -190,8 +186,8 @@ class Kv:
     async def compare_and_set(
         self, key: bytes, value: bytes, *, expected_revision: int, lease_id: int = 0
     ) -> CompareAndSetResult:
-        """Stores a value if the key's `mod_revision` is the expected one; 0: if it does not exist. With a
-        lease the key ends with it; raises LeaseNotFound."""
+        """Stores a value if the key's `mod_revision` equals `expected_revision` (0: the key must not exist).
+        `lease_id` attaches the key to a lease. Raises LeaseNotFound."""
         request = kv_pb2.CompareAndSetRequest(
             key=key, expected_revision=expected_revision, value=value, lease_id=lease_id
         )
@@ -218,9 +214,11 @@ class Kv:
         success: Sequence[TxnOperation] = (),
         failure: Sequence[TxnOperation] = (),
     ) -> TxnResult:
-        """Does the operations of `success` if all comparisons hold, otherwise those of `failure`: in order,
-        atomically, as one revision, a later one seeing an earlier one. At most 128 comparisons and
-        operations, those of nested transactions counted with the rest. Raises LeaseNotFound."""
+        """Runs the `success` operations if all comparisons are true, otherwise the `failure` operations.
+
+        Operations run in order and atomically, in one revision, and see the effects of earlier ones. The
+        limit is 128 comparisons and operations, including those of nested transactions. Raises LeaseNotFound.
+        """
         from kvraft.client.kv.txn import txn_request, txn_result
 
         request = txn_request(compare, success, failure)

@@ -15,16 +15,16 @@ class Put:
     """Store a value."""
 
     key: bytes
-    """1 to 480 bytes."""
+    """The key, 1 to 480 bytes."""
     value: bytes
-    """At most 1 MiB."""
+    """The value, at most 1 MiB."""
     lease_id: int = 0
-    """The lease that the key ends with; 0: none."""
+    """ID of the lease to which the key is attached (0: no lease)."""
     return_previous: bool = False
-    """Answer with what the key held before. Only in a transaction."""
+    """Return the previous key-value pair. Allowed only in a transaction."""
 
     def to_message(self) -> kv_pb2.WriteOperation:
-        """Returns the operation as a part of a batch. Raises ValueError."""
+        """Converts to a protobuf message. Raises ValueError."""
         _refuse_previous(self.return_previous)
         put = kv_pb2.PutOperation(key=self.key, value=self.value, lease_id=self.lease_id)
         return kv_pb2.WriteOperation(put=put)
@@ -36,12 +36,12 @@ class Delete:
     """Delete a key."""
 
     key: bytes
-    """1 to 480 bytes."""
+    """The key, 1 to 480 bytes."""
     return_previous: bool = False
-    """Answer with what the key held. Only in a transaction."""
+    """Return the previous key-value pair. Allowed only in a transaction."""
 
     def to_message(self) -> kv_pb2.WriteOperation:
-        """Returns the operation as a part of a batch. Raises ValueError."""
+        """Converts to a protobuf message. Raises ValueError."""
         _refuse_previous(self.return_previous)
         return kv_pb2.WriteOperation(delete=kv_pb2.DeleteOperation(key=self.key))
 
@@ -49,8 +49,8 @@ class Delete:
 @checked
 @dataclass(frozen=True, slots=True)
 class DeleteRange:
-    """Delete the first `limit` keys of a range, in a transaction. All of them together delete at most 10,000
-    keys."""
+    """Delete the first `limit` keys of a range, in a transaction. The range deletions of one transaction can
+    delete at most 10,000 keys in total."""
 
     keys: KeyRange
     limit: int = 10_000
@@ -62,7 +62,7 @@ class Get:
     """Read a key, in a transaction."""
 
     key: bytes
-    """1 to 480 bytes."""
+    """The key, 1 to 480 bytes."""
 
 
 @checked
@@ -72,11 +72,11 @@ class Range:
 
     keys: KeyRange
     limit: int = 0
-    """1 to 1,000; 0: 100, and 1,000 if they are only counted."""
+    """Maximum number of keys, 1 to 1,000. 0 means 100, or 1,000 with `count_only`."""
     reverse: bool = False
-    """The last keys, in descending order."""
+    """Read from the end of the range, in descending order."""
     keys_only: bool = False
-    """Leave the values out."""
+    """Omit the values."""
     count_only: bool = False
     """Only count the keys, up to the limit."""
 

@@ -24,20 +24,19 @@ _STREAM_RANGE = Method("/kvraft.v1.KvService/StreamRange", kv_pb2.StreamRangeRes
 class RangeStream:
     """Iterates over the keys of a range: `async for kv in client.kv.stream_range(...)`.
 
-    All keys are of one revision as long as the stream of the node holds. If it breaks, reading
-    goes on behind the last key that arrived, on whichever endpoint works, at the same **or a later**
-    revision: no key is given twice and none that was there all the time is missed, but keys behind
-    the seam may be newer than those before it. The limit counts on.
+    All keys come from one revision unless the stream fails. The client then fails over and resumes after the
+    last key received, at the same **or a later** revision. No key is returned twice, and no key that existed
+    throughout is skipped. The limit applies to the whole iteration.
 
-    Raises KvraftError, DeadlineExceeded when no page came for `timeout_s`; the time between two
-    pages that the caller takes does not count.
+    Raises KvraftError, or DeadlineExceeded after waiting `timeout_s` for a page. Time spent in the caller's
+    code does not count.
     """
 
     _failover: Failover = field(repr=False)
     _: KW_ONLY
     keys: KeyRange
     limit: int
-    """0: no limit."""
+    """Maximum number of keys (0: unlimited)."""
     reverse: bool
     keys_only: bool
     consistency: Consistency
@@ -49,7 +48,7 @@ class RangeStream:
                     yield kv
 
     async def pages(self) -> AsyncGenerator[tuple[KeyValue, ...], None]:
-        """Yields the keys in the pages in which they arrive, none of them empty."""
+        """Yields the keys in non-empty pages, as received."""
         rest = self
         attempts = self._failover.attempts()
         while True:

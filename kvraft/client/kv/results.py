@@ -13,23 +13,23 @@ class DeleteResult:
     deleted: bool
     """Whether the key existed."""
     previous: KeyValue | None
-    """What the key held, if it existed and `return_previous` was asked for."""
+    """The previous key-value pair, if the key existed and `return_previous` was set."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteRangeResult:
     header: Header
     deleted: int
-    """How many keys were deleted."""
+    """Number of keys deleted."""
     more: bool
-    """Whether keys of the range are left because of the limit; call again."""
+    """Whether the limit left keys in the range. If so, call again."""
 
 
 @dataclass(frozen=True, slots=True)
 class RangePage:
     header: Header
     kvs: tuple[KeyValue, ...]
-    """The keys of this page, in the asked order."""
+    """The key-value pairs of this page, in the requested order."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
@@ -38,16 +38,16 @@ class RangePage:
 class CountResult:
     header: Header
     count: int
-    """How many keys the range holds."""
+    """Number of keys in the range."""
 
 
 @dataclass(frozen=True, slots=True)
 class CompareAndSetResult:
     header: Header
     succeeded: bool
-    """Whether the comparison held and the update was made."""
+    """Whether the revision matched and the write was applied."""
     current: KeyValue | None
-    """If it did not hold: what the key holds; `None` if it does not exist."""
+    """After a mismatch, the current key-value pair, or None if the key does not exist."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from kvraft.v1 import kv_pb2
 @checked
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Txn:
-    """A transaction inside another one. It sees what was done before it."""
+    """A nested transaction. It sees the effects of preceding operations."""
 
     compare: Sequence[Compare] = ()
     success: Sequence[TxnOperation] = ()
@@ -33,23 +33,23 @@ TxnOperation = Put | Delete | DeleteRange | Get | Range | Txn
 
 @dataclass(frozen=True, slots=True)
 class RangeResult:
-    """What a `Range` of a transaction found."""
+    """The result of a `Range` operation in a transaction."""
 
     header: Header
     kvs: tuple[KeyValue, ...]
-    """The first keys, in the asked order; none if they were only counted."""
+    """The key-value pairs in the requested order; empty with `count_only`."""
     count: int
-    """How many keys the range holds up to the limit; one more than the limit: there are more."""
+    """Number of keys in the range, or the limit + 1 if it exceeds the limit."""
 
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
     header: Header
-    """`revision` is that of the transaction, or of the unchanged state."""
+    """Contains the transaction's revision, or the current revision if nothing changed."""
     succeeded: bool
-    """Whether all comparisons held."""
+    """Whether all comparisons were true."""
     results: tuple[TxnOperationResult, ...]
-    """One for each operation that was done, in order."""
+    """One result per executed operation, in order."""
 
 
 TxnOperationResult = PutResult | DeleteResult | DeleteRangeResult | GetResult | RangeResult | TxnResult

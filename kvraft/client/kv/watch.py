@@ -25,11 +25,11 @@ _WATCH_ID = 1
 
 
 class EventKind(StrEnum):
-    """What happened to a key."""
+    """The type of a change to a key."""
 
     PUT = "PUT"
     DELETE = "DELETE"
-    """It was deleted, or its lease ended."""
+    """The key was deleted, or its lease expired or was revoked."""
 
 
 _KINDS = {kv_pb2.EVENT_KIND_PUT: EventKind.PUT, kv_pb2.EVENT_KIND_DELETE: EventKind.DELETE}
@@ -38,13 +38,13 @@ _NUMBERS = {kind: number for number, kind in _KINDS.items()}
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One change of one key."""
+    """A change to one key."""
 
     kind: EventKind
     kv: KeyValue
-    """The key as it is since; of a deleted one only `key` and `mod_revision` say something."""
+    """The key-value pair after the change. For a deletion, only `key` and `mod_revision` are set."""
     previous: KeyValue | None
-    """What it held before, if that was asked for and the key existed."""
+    """The previous key-value pair, if requested and the key existed."""
 
     @property
     def revision(self) -> int:
@@ -59,29 +59,27 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class EventBatch:
-    """All that one revision changed of the watched keys, in the order in which it did. Never empty."""
+    """All changes to the watched keys in one revision, in order. Never empty."""
 
     revision: int
     events: tuple[Event, ...]
 
     @property
     def resume_revision(self) -> int:
-        """Where a watch goes on that has dealt with all of this batch: its `start_revision`."""
+        """The `start_revision` that resumes a watch after this batch."""
         return self.revision + 1
 
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """Iterates over changes: `async for event in client.kv.watch(...)`; `batches` gives those of a revision
-    together. It does not end by itself.
+    """Iterates over changes indefinitely: `async for event in client.kv.watch(...)`.
 
-    Every event comes once, in the order of the revisions, whichever nodes it comes from: when one fails, the
-    watch goes on at the next behind the last revision that was given. A node that is behind is waited for.
-    Without `start_revision` the watch begins when it first reaches a node, with what that node does next.
+    Each event is delivered once, in revision order. If a node fails, the watch fails over and resumes after
+    the last delivered revision, waiting for the new node to catch up if necessary. Without `start_revision`,
+    it starts with the next change on the first node that it reaches.
 
-    Raises Compacted when no node has the history back to where the watch has to go on, and any other
-    KvraftError when no node could be watched for `timeout_s`. To go on after an error, begin a new watch with
-    the last revision that was given, plus one.
+    Raises Compacted if no node retains the required history, or another KvraftError if no node is available
+    for `timeout_s`. To resume after an error, start a new watch at the last delivered revision + 1.
     """
 
     _failover: Failover = field(repr=False)
@@ -98,7 +96,7 @@ class Watch:
                     yield event
 
     async def batches(self) -> AsyncGenerator[EventBatch, None]:
-        """Yields one item for each revision that changed something."""
+        """Yields the events in batches, one per revision."""
         async with aclosing(follow(self._failover, KeyFeed(self))) as revisions:
             async for revision, events in revisions:
                 yield EventBatch(revision, events)

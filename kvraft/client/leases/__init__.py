@@ -1,5 +1,5 @@
-"""Leases.
+"""The lease API.
 
-leases               `client.lease`, and a lease that is held for as long as a block of code runs
-results              what its calls answer
+leases               `client.lease` and automatic renewal
+results              result types
 """

@@ -63,7 +63,8 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 @checked
 class Leases:
-    """`client.lease`. Every method raises KvraftError; LeaseNotFound where there is no such lease."""
+    """`client.lease`: the lease API. Methods raise LeaseNotFound for an unknown lease, or another
+    KvraftError."""
 
     __slots__ = ("_failover", "_pipeline", "_releases")
 
@@ -73,9 +74,8 @@ class Leases:
         self._releases = releases
 
     async def grant(self, ttl_s: float, *, lease_id: int = 0) -> GrantLeaseResult:
-        """Grants a lease that lives `ttl_s` (1 s to 366 days), and as long again after each renewal. The
-        id is chosen if it is 0. Raises LeaseExists. After OutcomeUnknown grant another: the first one, if it
-        was granted, ends by itself."""
+        """Grants a lease with a TTL of `ttl_s` (1 s to 366 days). The ID is generated if it is 0. Raises
+        LeaseExists. After OutcomeUnknown, grant a new lease; the first will expire if it was granted."""
         request = lease_pb2.GrantLeaseRequest(ttl_ms=round(ttl_s * 1000), lease_id=lease_id)
         command = pipeline_pb2.WriteCommand(grant_lease=request)
         header, result = await self._pipeline.write(command, "GrantLease")
@@ -83,7 +83,7 @@ class Leases:
         return GrantLeaseResult(header, lease)
 
     async def keep_alive(self, lease_id: int) -> KeepAliveResult:
-        """Renews a lease once, to its full time to live. `hold` does it again and again."""
+        """Renews a lease once, to its full TTL. Use `hold` for automatic renewal."""
         request = lease_pb2.KeepAliveLeaseRequest(lease_id=lease_id)
         return _kept_alive(await self._failover.call(_KEEP_ALIVE, request))
 
@@ -92,8 +92,8 @@ class Leases:
         return _kept_alive(await _renew_once(self._failover, lease_id, timeout_s))
 
     async def revoke(self, lease_id: int) -> RevokeLeaseResult:
-        """Ends a lease and deletes its keys. After OutcomeUnknown revoke again: LeaseNotFound then says that
-        it was done."""
+        """Revokes a lease and deletes its keys. After OutcomeUnknown, retry: LeaseNotFound then confirms that
+        the lease is gone."""
         request = lease_pb2.RevokeLeaseRequest(lease_id=lease_id)
         command = pipeline_pb2.WriteCommand(revoke_lease=request)
         header, result = await self._pipeline.write(command, "RevokeLease")
@@ -102,7 +102,7 @@ class Leases:
     async def get(
         self, lease_id: int, *, keys: bool = False, consistency: Consistency = LINEARIZABLE
     ) -> GetLeaseResult:
-        """Tells how long a lease has to live, and with `keys` what is attached to it."""
+        """Returns a lease's remaining TTL and, with `keys`, its attached keys."""
         level, min_revision = consistency_fields(consistency)
         request = lease_pb2.GetLeaseRequest(
             lease_id=lease_id, keys=keys, consistency=level, min_revision=min_revision
@@ -118,8 +118,8 @@ class Leases:
     async def list(
         self, *, page_size: int = 100, page_token: str = "", consistency: Consistency = LINEARIZABLE
     ) -> LeasePage:
-        """Reads one page of leases by id: at most `page_size` (1 to 1,000). For the next one give its
-        `next_page_token`."""
+        """Lists leases in ID order. Returns up to `page_size` (1 to 1,000) items; pass the result's
+        `next_page_token` as `page_token` to continue."""
         level, min_revision = consistency_fields(consistency)
         request = lease_pb2.ListLeasesRequest(
             page_size=page_size, page_token=page_token, consistency=level, min_revision=min_revision
@@ -130,11 +130,13 @@ class Leases:
         )
 
     def hold(self, ttl_s: float = 10.0) -> HeldLease:
-        """Returns a lease that is kept alive in the background:
+        """Returns a context manager that grants a lease and renews it in the background.
 
-        async with client.lease.hold(ttl_s=10) as lease:
-            await client.kv.put(b"online/alice", b"gateway-3", lease_id=lease.lease_id)
-            await lease.lost.wait()
+        Usage:
+
+            async with client.lease.hold(ttl_s=10) as lease:
+                await client.kv.put(b"online/alice", b"gateway-3", lease_id=lease.lease_id)
+                await lease.lost.wait()
         """
         return HeldLease(self, self._failover, self._releases, ttl_s)
 
@@ -184,15 +186,14 @@ class Lost(asyncio.Event):
 
 
 class HeldLease:
-    """Grants a lease at entry, renews it every third of its life, and revokes it at exit.
+    """A context manager that grants a lease, renews it every third of its TTL and revokes it on exit.
 
-    Leader changes and nodes that fail are met by asking another endpoint until the lease may have ended.
-    Then, or when the cluster says that it has, `lost` is set and nothing is renewed any more. The lease is
-    counted from the moment its last renewal was *sent*, so `lost` comes rather too early than too late;
-    but a process that is paused learns of it only when it goes on.
+    Renewals fail over to other endpoints. When the TTL elapses without a renewal, or the cluster reports that
+    the lease is gone, `lost` is set and renewals stop. The TTL is measured from when the last renewal was
+    *sent*, so `lost` errs on the early side. A paused process detects the loss only when it resumes.
 
-    Entering raises KvraftError. Leaving raises LeaseLost if the lease was lost in the meantime and no other
-    error is under way, and nothing else: a lease that cannot be revoked ends by itself.
+    Entering raises KvraftError. Exiting raises only LeaseLost, if the lease was lost and no other exception
+    is propagating. A lease that cannot be revoked is left to expire.
     """
 
     __slots__ = (
@@ -236,30 +237,31 @@ class HeldLease:
         """In which it is held, from the moment at which it is entered."""
         self.ttl_s = ttl_s
         self.lost: asyncio.Event = Lost(self)
-        """Set when the lease has ended, or may have."""
+        """Set when the lease may have expired or been revoked."""
 
     @property
     def lease_id(self) -> int:
-        """What `put(..., lease_id=)` takes. Raises RuntimeError before the block is entered."""
+        """The lease ID, for `put(..., lease_id=)`. Raises RuntimeError before the block is entered."""
         if not self._lease_id:
             raise RuntimeError("the lease is not granted until the `with` block is entered")
         return self._lease_id
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended while it was held, or may have. By the clock; for any thread."""
+        """Whether the lease may have been lost while held. Checks the clock, and is thread-safe."""
         if self._is_held and self._clock() >= self._until_s:
             self._is_lost = True
         return self._is_lost
 
     def when_lost(self, callback: Callable[[], None]) -> None:
-        """Calls this, once, when `lost` is set, or soon if it is; in the event loop, so it must not block."""
+        """Registers a callback to run once when `lost` is set, or soon if it is already set. The callback
+        runs in the event loop and must not block."""
         self._on_lost.append(callback)  # before the next line: either it sees the loss, or the loss sees this
         if self.is_lost:
             self._tell()
 
     def check(self) -> None:
-        """Raises LeaseLost if the lease is lost, or not held any more."""
+        """Raises LeaseLost if the lease was lost or released."""
         if self.is_lost:
             raise loss_of(self._lease_id)
         if self._lease_id and not self._is_held:
@@ -277,8 +279,7 @@ class HeldLease:
             raise loss_of(self._lease_id)
 
     async def begin(self) -> None:
-        """Grants the lease. Raises KvraftError; RuntimeError the second time, also while the first is under
-        way: two would hold one lease."""
+        """Grants the lease. Raises KvraftError, or RuntimeError on a second call, even a concurrent one."""
         if self._loop is not None:
             raise RuntimeError(
                 "this context manager is single-use and was already entered, possibly by another task or "
@@ -308,8 +309,7 @@ class HeldLease:
         await self._revoke()
 
     async def end(self) -> None:
-        """Revokes the lease, also if this is cancelled. Raises nothing; where the lease is lost, or was given
-        back before, does nothing."""
+        """Revokes the lease, even if cancelled. Never fails; does nothing if it was lost or released."""
         if self._stop():
             if self._is_lost:
                 self._lose()  # the clock knew it before the event loop came to tell it

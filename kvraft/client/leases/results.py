@@ -10,15 +10,15 @@ from kvraft.v1 import lease_pb2
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """A lease, at the moment of the answer."""
+    """The state of a lease at the time of the response."""
 
     lease_id: int
     ttl_s: float
-    """How long it lives after each renewal."""
+    """Time to live (TTL) after each renewal, in seconds."""
     remaining_s: float
-    """How long it has to live by the clock of the answering node; 0: it is about to end."""
+    """Seconds until expiry, by the responding node's clock (0: about to expire)."""
     create_revision: int
-    """The revision that granted it."""
+    """The revision at which the lease was granted."""
 
     @classmethod
     def of(cls, message: lease_pb2.Lease) -> Lease:
@@ -28,7 +28,7 @@ class Lease:
 
     @classmethod
     def granted(cls, message: lease_pb2.Lease, revision: int) -> Lease:
-        """A new one."""
+        """Returns the state of a newly granted lease."""
         return cls(message.lease_id, message.ttl_ms / 1000, message.remaining_ms / 1000, revision)
 
 
@@ -39,7 +39,7 @@ class GrantLeaseResult:
 
     @property
     def lease_id(self) -> int:
-        """What `put(..., lease_id=)` takes."""
+        """The lease ID, for `put(..., lease_id=)`. Attached keys are deleted with the lease."""
         return self.lease.lease_id
 
 
@@ -47,14 +47,14 @@ class GrantLeaseResult:
 class KeepAliveResult:
     header: Header
     ttl_s: float
-    """How long the lease lives from now on."""
+    """Seconds until the renewed lease expires."""
 
 
 @dataclass(frozen=True, slots=True)
 class RevokeLeaseResult:
     header: Header
     deleted: int
-    """How many keys were deleted with it at this revision."""
+    """Number of attached keys deleted at this revision."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,15 +62,15 @@ class GetLeaseResult:
     header: Header
     lease: Lease
     keys: tuple[bytes, ...] | None
-    """The keys attached to it, in order: the first 10,000, and 3 MiB of them. None: not asked for."""
+    """The attached keys in order, limited to 10,000 keys and 3 MiB; None if not requested."""
     more_keys: bool | None
-    """Whether it has more keys than these. None: they were not asked for."""
+    """Whether `keys` was truncated; None if keys were not requested."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeasePage:
     header: Header
     leases: tuple[Lease, ...]
-    """By id."""
+    """The leases, ordered by ID."""
     next_page_token: str
     """Token of the next page; empty on the last one."""

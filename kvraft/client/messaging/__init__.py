@@ -1,10 +1,10 @@
-"""Messages.
+"""The messaging API.
 
-message              messages as an application sees them
-messages             `client.messages`: sends them, and looks after queues and dead letters
-results              what its calls answer
-receiver             receives the messages of one device
-device_sessions      the session under which a device is attached
-receive_stream       carries the receivers of a client, over one stream to the leader
-limits               checks at the call what a node would refuse later, in the stream that all share
+message              message types
+messages             `client.messages`: sending, queues and dead letters
+results              result types
+receiver             the message iterator for one device
+device_sessions      the session under which a receiver attaches
+receive_stream       multiplexes a client's receivers over one stream to the leader
+limits               client-side validation, which keeps invalid requests off the shared stream
 """

@@ -60,7 +60,7 @@ _DEAD = Method(_SERVICE + "ListDeadLetters", message_pb2.ListDeadLettersResponse
 
 @checked
 class Messages:
-    """`client.messages`. Every method raises KvraftError."""
+    """`client.messages`: messages, queues and dead letters. Every method can raise KvraftError."""
 
     __slots__ = ("_failover", "_leader", "_pipeline", "_releases", "_sessions", "_stream")
 
@@ -102,9 +102,12 @@ class Messages:
         request_receipt: bool = False,
         for_service: bool = False,
     ) -> SendResult:
-        """Sends a message to a user or a group: see `OutgoingMessage`. It is on the disks of a majority when
-        this returns. Raises NotFound (USER_NOT_FOUND, GROUP_NOT_FOUND), ResourceExhausted (QUEUE_FULL),
-        PermissionDenied (NOT_MEMBER), InvalidArgument (MESSAGE_ID_REUSED), ValueError."""
+        """Sends a message to a user or group; `OutgoingMessage` describes the arguments. On return, a stored
+        message is durable on a majority of the nodes.
+
+        Raises NotFound (USER_NOT_FOUND, GROUP_NOT_FOUND), ResourceExhausted (QUEUE_FULL), PermissionDenied
+        (NOT_MEMBER), InvalidArgument (MESSAGE_ID_REUSED) or ValueError.
+        """
         return await self._send(
             OutgoingMessage(
                 sender_id=sender_id,
@@ -128,9 +131,8 @@ class Messages:
         )
 
     async def send_many(self, messages: Sequence[OutgoingMessage]) -> list[SendResult | KvraftError]:
-        """Sends messages at the same time; of each what became of it. They may be accepted in any order, as
-        where a node fails meanwhile or some are much work: `send_in_order` keeps theirs. Raises ValueError,
-        and then nothing was sent."""
+        """Sends messages concurrently and returns a result or an error for each. They may be accepted in any
+        order; use `send_in_order` to preserve it. If ValueError is raised, nothing was sent."""
         for message in messages:
             message.to_request()
         # Group messages may exceed the work budget of a batch, and a second batch would overtake the rest.
@@ -146,11 +148,12 @@ class Messages:
         return found
 
     async def send_in_order(self, messages: Sequence[OutgoingMessage]) -> list[SendResult | KvraftError]:
-        """Sends 1 to 100 messages, together at most 4 MiB, so that they are accepted one right after the
-        other, in this order; of each what became of it. (Calls of `send` that run at the same time keep no
-        order. Messages to so many devices that they are too much work for one batch go in several.) Sent
-        again after an error, those that were accepted are found to be duplicates. Raises ValueError,
-        KvraftError."""
+        """Sends 1 to 100 messages (at most 4 MiB in total) and returns a result or an error for each.
+
+        Unlike concurrent `send` calls, the messages are accepted consecutively and in order. A large fan-out
+        is split into several batches. On a retry, messages that were already accepted are deduplicated.
+        Raises ValueError or KvraftError.
+        """
         requests = [message.to_request() for message in messages]
         found: list[SendResult | KvraftError] = []
         while True:
@@ -206,17 +209,17 @@ class Messages:
         until_empty: bool = False,
         ttl_s: float = 10.0,
     ) -> Receiver:
-        """Receives the messages of a device, in order, for as long as it is iterated over:
+        """Returns an iterator over a device's messages, in queue order.
 
-        async for message in client.messages.receive("bob", "phone"):
-            print(message.text)
-            await message.ack()
+            async for message in client.messages.receive("bob", "phone"):
+                print(message.text)
+                await message.ack()
 
-        `epoch` is that of the device's session. Without one a session is opened, under a lease that lives
-        `ttl_s` without this process, and closed at the end; it takes the place of another one. At most
-        `window_messages` (1 to 256) and `window_bytes` (at most 4 MiB) are handed out and not acknowledged.
-        `until_empty`: the iteration ends when everything that was queued at its beginning is acknowledged.
-        All receivers of a client share one stream.
+        `epoch` identifies the device's session. Without it, the receiver opens its own session with a TTL of
+        `ttl_s`, replacing any existing one, and closes it at the end. `window_messages` (1 to 256) and
+        `window_bytes` (at most 4 MiB) provide backpressure by limiting unacknowledged messages. With
+        `until_empty`, iteration stops once the initial backlog is acknowledged. All receivers of a client
+        share one stream.
         """
         session: DeviceSession
         if epoch is None:
@@ -237,7 +240,7 @@ class Messages:
         return Receiver(reception)
 
     async def close(self) -> None:
-        """Ends all receivers of this client. `Client.close` does so too."""
+        """Stops all receivers of this client. `Client.close` also does this."""
         await self._stream.detach_all()
 
     async def pull(
@@ -249,8 +252,8 @@ class Messages:
         wait_s: float = 0.0,
         after_seq: int = 0,
     ) -> PullResult:
-        """Reads the oldest messages of a queue (at most 256, with numbers above `after_seq`), and waits up to
-        `wait_s` for one if there is none. They stay in the queue until they are acknowledged."""
+        """Reads the oldest messages (at most 256) with sequence numbers above `after_seq`, waiting up to
+        `wait_s` if there are none. Messages stay in the queue until they are acknowledged."""
         clock = asyncio.get_running_loop().time
         ends_at_s = clock() + wait_s
         while True:
@@ -275,9 +278,9 @@ class Messages:
         nacks: Sequence[tuple[int, str]] = (),
         epoch: int = 0,
     ) -> AcknowledgeResult:
-        """Acknowledges messages: all up to a number, and further ones (at most 1,000). `nacks` are messages
-        that could not be handled, with the reason. `epoch` is that of the device's session, 0 if it has none;
-        raises Aborted (SESSION_SUPERSEDED) if it is not."""
+        """Acknowledges all messages up to a sequence number, and at most 1,000 individual ones. `nacks` lists
+        rejected messages with their reasons. Raises Aborted (SESSION_SUPERSEDED) unless `epoch` is that of
+        the device's session, or 0 for a device without one."""
         request = message_pb2.AcknowledgeMessagesRequest(
             user_id=user_id,
             device_id=device_id,
@@ -294,7 +297,7 @@ class Messages:
     async def queue(
         self, user_id: str, device_id: str, *, consistency: Consistency = LINEARIZABLE
     ) -> QueueResult:
-        """Tells how a queue stands."""
+        """Returns the statistics of a device's queue."""
         level, min_revision = consistency_fields(consistency)
         request = message_pb2.GetQueueRequest(
             user_id=user_id, device_id=device_id, consistency=level, min_revision=min_revision
@@ -311,7 +314,8 @@ class Messages:
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
     ) -> QueuePage:
-        """Reads one page of the queues of a user, or of all users: at most `page_size` (1 to 1,000)."""
+        """Lists the queues of one user or of all users. Returns up to `page_size` (1 to 1,000) items; pass
+        the result's `next_page_token` as `page_token` to continue."""
         level, min_revision = consistency_fields(consistency)
         request = message_pb2.ListQueuesRequest(
             user_id=user_id,
@@ -334,7 +338,7 @@ class Messages:
         return whole_list(read, lambda page: page.queues)
 
     async def purge(self, user_id: str, device_id: str) -> PurgeQueueResult:
-        """Deletes all messages of a queue, also those that are scheduled."""
+        """Deletes all messages in a queue, including scheduled ones."""
         request = message_pb2.PurgeQueueRequest(user_id=user_id, device_id=device_id)
         header, response = await write(self._pipeline, "purge_queue", request)
         return PurgeQueueResult(header, response.purged, response.unscheduled)
@@ -350,7 +354,7 @@ class Messages:
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
     ) -> DeadLetterPage:
-        """Reads one page of the messages that could not be delivered, oldest first."""
+        """Reads one page of a device's dead letters, oldest first."""
         level, min_revision = consistency_fields(consistency)
         request = message_pb2.ListDeadLettersRequest(
             user_id=user_id,
@@ -375,7 +379,8 @@ class Messages:
         return whole_list(read, lambda page: page.dead_letters)
 
     async def redrive(self, user_id: str, device_id: str, seqs: Sequence[int] = ()) -> RedriveResult:
-        """Puts dead letters (at most 1,000; none: all) back at the end of the queue, with new numbers."""
+        """Requeues the given dead letters (at most 1,000; default: all) at the tail, with new sequence
+        numbers."""
         request = message_pb2.RedriveDeadLettersRequest(user_id=user_id, device_id=device_id, seqs=seqs)
         header, response = await write(self._pipeline, "redrive_dead_letters", request)
         return RedriveResult(header, response.redriven, response.left)
@@ -383,7 +388,7 @@ class Messages:
     async def delete_dead_letters(
         self, user_id: str, device_id: str, seqs: Sequence[int] = ()
     ) -> DeleteDeadLettersResult:
-        """Deletes dead letters (at most 1,000; none: all)."""
+        """Deletes the given dead letters (at most 1,000; default: all)."""
         request = message_pb2.DeleteDeadLettersRequest(user_id=user_id, device_id=device_id, seqs=seqs)
         header, response = await write(self._pipeline, "delete_dead_letters", request)
         return DeleteDeadLettersResult(header, response.deleted)

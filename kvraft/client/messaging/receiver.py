@@ -43,7 +43,7 @@ Command = message_pb2.ReceiveCommand
 
 @checked
 class ReceivedMessage:
-    """A message that was handed out. It stays in the queue until it is acknowledged."""
+    """A delivered message. It stays in the queue until it is acknowledged."""
 
     __slots__ = ("_reception", "delivery")
 
@@ -57,7 +57,7 @@ class ReceivedMessage:
 
     @property
     def seq(self) -> int:
-        """Its number in the queue; 0: it is ephemeral, and there is nothing to acknowledge."""
+        """Sequence number in the queue; 0 for an ephemeral message, which needs no acknowledgement."""
         return self.delivery.seq
 
     @property
@@ -66,20 +66,24 @@ class ReceivedMessage:
         return self.delivery.message.text
 
     async def ack(self) -> None:
-        """Acknowledges the message, and waits until it is deleted from the queue on a majority of the nodes.
-        Raises OutcomeUnknown if receiving ended before that: if it was not applied, the message comes again.
-        Raises what receiving ended with if it had ended before, or if another receiver has the device now."""
+        """Acknowledges the message and waits until its removal from the queue is committed.
+
+        Raises OutcomeUnknown if the receiver stops while waiting; the message may then be redelivered. Raises
+        the receiver's error if it had already stopped or another receiver has taken over the device.
+        """
         await self._reception.acknowledge(self.seq)
 
     def ack_soon(self) -> None:
-        """Acknowledges the message without waiting. The end of the iteration waits for it, as long as a node
-        answers."""
+        """Acknowledges the message without waiting. When the iteration ends, it waits for pending
+        acknowledgements as long as a node responds."""
         self._reception.acknowledge_soon(self.seq)
 
     def nack(self, delay_s: float = 0.0, reason: str = "") -> None:
-        """Says that the message could not be handled: it is handed out again, at once or after `delay_s` (at
-        most 1 hour). The 20th failure of the oldest message makes it a dead letter, with the last `reason`
-        (256 bytes). Raises ValueError, TypeError."""
+        """Rejects the message, which is redelivered immediately or after `delay_s` (at most 1 hour).
+
+        After 20 failures, the oldest message in the queue becomes a dead letter with the last `reason` (at
+        most 256 bytes). Raises ValueError or TypeError.
+        """
         self._reception.refuse(self.seq, delay_s, reason)
 
     def __repr__(self) -> str:
@@ -168,17 +172,16 @@ class _Acks:
 
 
 class Receiver:
-    """Iterates over the messages of a device: `async for message in client.messages.receive(...)`.
+    """Iterates over a device's messages: `async for message in client.messages.receive(...)`.
 
-    Messages come in the order of the queue, each once in one iteration, whatever becomes of nodes and
-    connections; what is not acknowledged comes again in the next one. At most `window_messages` are handed
-    out without being acknowledged.
+    Messages arrive in queue order, once per receiver, even across failovers. Unacknowledged messages are
+    redelivered to the next receiver. At most `window_messages` are unacknowledged at a time. A receiver can
+    be iterated only once; to exit early and cleanly, wrap the iterator in `contextlib.aclosing`.
 
-    Raises Aborted when the session ends (SESSION_SUPERSEDED, SESSION_CLOSED, and SESSION_EXPIRED if its
-    `epoch` was given), Unauthenticated (SESSION_REVOKED), NotFound (DEVICE_NOT_FOUND), and any other
-    KvraftError when no leader was found for `timeout_s`, or no node for as long as its own session lives:
-    receive again then. To leave it early and in good order, wrap the iterator in
-    `contextlib.aclosing`. A receiver is iterated over once.
+    Raises Aborted when the session ends (SESSION_SUPERSEDED, SESSION_CLOSED, or SESSION_EXPIRED if `epoch`
+    was passed), Unauthenticated (SESSION_REVOKED) or NotFound (DEVICE_NOT_FOUND). Raises another KvraftError
+    if there is no leader for `timeout_s`, or no reachable node for the TTL of the receiver's own session; in
+    that case, call `receive` again.
     """
 
     __slots__ = ("_is_iterated", "_reception", "queue_empty")
@@ -187,7 +190,7 @@ class Receiver:
         self._reception = reception
         self._is_iterated = False
         self.queue_empty = reception.queue_empty
-        """Set when everything that was queued when it began is handed out and acknowledged."""
+        """Set once all messages queued before the receiver started are acknowledged."""
 
     def __aiter__(self) -> AsyncGenerator[ReceivedMessage, None]:
         if self._is_iterated:

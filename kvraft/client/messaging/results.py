@@ -12,22 +12,22 @@ from kvraft.v1 import message_pb2
 
 
 class SendOutcome(StrEnum):
-    """What became of a message that was accepted."""
+    """The outcome of an accepted message."""
 
     NOT_TOLD = "not-told"
-    """The answer is for a sender, who is not to know whether they are blocked: send with `for_service`."""
+    """The outcome is withheld so that senders cannot detect blocks. Set `for_service` to get it."""
     UNKNOWN = "unknown"
-    """Something this version of the library does not know."""
+    """A value unknown to this client version."""
     QUEUED = "queued"
     SCHEDULED = "scheduled"
     BLOCKED = "blocked"
-    """The recipient has blocked the sender: it is in no queue."""
+    """The message was not queued because the recipient has blocked the sender."""
     HANDED_OVER = "handed-over"
-    """It was handed to devices that are connected (ephemeral)."""
+    """The ephemeral message was passed to the connected devices."""
     NOT_ONLINE = "not-online"
-    """No device is connected (ephemeral), and it is gone."""
+    """The ephemeral message was dropped because no device is connected."""
     NO_RECIPIENTS = "no-recipients"
-    """The group has no other device: it is in no queue."""
+    """The message was not queued because the group has no other device."""
 
 
 _OUTCOMES = {
@@ -43,30 +43,30 @@ _OUTCOMES = {
 
 @dataclass(frozen=True, slots=True)
 class DeviceResult:
-    """What became of a message at one device."""
+    """The result of a send for one device."""
 
     user_id: str
     device_id: str
     seq: int
-    """Its number in the queue; 0: it is not there because the queue is full."""
+    """Sequence number in the device's queue (0: not queued because the queue is full)."""
     queue_full: bool
 
 
 @dataclass(frozen=True, slots=True)
 class SendResult:
     header: Header
-    """Its revision is that at which the message was accepted."""
+    """Contains the revision at which the message was accepted."""
     message_id: str
     accept_time: datetime
-    """By the cluster's clock."""
+    """When the message was accepted, in cluster time."""
     duplicate: bool
-    """Whether it was sent before: this is the first answer once more."""
+    """Whether the send was deduplicated. If so, this is the original response."""
     outcome: SendOutcome
-    """NOT_TOLD unless it was sent with `for_service`."""
+    """The outcome of the send; NOT_TOLD unless `for_service` was set."""
     device_results: tuple[DeviceResult, ...] | None
-    """Of a message to a user; None: not told."""
+    """Per-device results of a direct message; None unless `for_service` was set."""
     queued_devices: int | None
-    """In how many queues it is; None: not told."""
+    """Number of queues that received the message; None unless `for_service` was set."""
 
     @classmethod
     def of(cls, header: Header, message_id: str, response: message_pb2.SendMessageResponse) -> SendResult:
@@ -95,34 +95,34 @@ class SendResult:
 class PullResult:
     header: Header
     deliveries: tuple[Delivery, ...]
-    """In the order of the queue."""
+    """The messages, in queue order."""
     more: bool
-    """Whether the queue holds more."""
+    """Whether the queue contains more messages."""
 
 
 @dataclass(frozen=True, slots=True)
 class AcknowledgeResult:
     header: Header
     acknowledged: int
-    """How many were deleted."""
+    """Number of messages removed from the queue."""
     ack_floor: int
-    """Everything up to this number was acknowledged, or is gone."""
+    """All messages up to this sequence number have been acknowledged or removed."""
     dead: int
-    """How many became dead letters."""
+    """Number of messages that became dead letters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """How a queue stands: next_seq - 1 = live + acked + expired + collapsed + dead + purged + skipped."""
+    """Queue statistics. `next_seq - 1 = live + acked + expired + collapsed + dead + purged + skipped`."""
 
     user_id: str
     device_id: str
     next_seq: int
-    """The number that the next message gets."""
+    """Sequence number of the next message."""
     ack_floor: int
-    """Everything up to this number was acknowledged, or is gone."""
+    """All messages up to this sequence number have been acknowledged or removed."""
     live: int
-    """Messages in the queue."""
+    """Number of messages in the queue."""
     live_bytes: int
     acked: int
     expired: int
@@ -130,11 +130,11 @@ class Queue:
     dead: int
     purged: int
     scheduled: int
-    """Messages that wait for their delivery time."""
+    """Number of messages waiting for their delivery time."""
     dead_letters: int
-    """Dead letters that are there now."""
+    """Number of dead letters currently stored."""
     attempts: int
-    """How often the delivery of the oldest message has failed."""
+    """Number of failed deliveries of the oldest message."""
     skipped: int = 0
     """Sequence numbers left out after a restore, or after the device was registered again."""
 
@@ -169,7 +169,7 @@ class QueueResult:
 class QueuePage:
     header: Header
     queues: tuple[Queue, ...]
-    """Each user's are together."""
+    """The queues, grouped by user."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
@@ -178,9 +178,9 @@ class QueuePage:
 class PurgeQueueResult:
     header: Header
     purged: int
-    """How many messages were in the queue."""
+    """Number of queued messages deleted."""
     unscheduled: int
-    """How many were scheduled."""
+    """Number of scheduled messages deleted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,14 +188,14 @@ class DeadLetter:
     """A message that could not be delivered."""
 
     seq: int
-    """The number it had in the queue."""
+    """The message's original sequence number."""
     message: Message
     reason: str
-    """What the last failure said."""
+    """The reason given for the last failure."""
     attempts: int
-    """How often its delivery failed."""
+    """Number of failed deliveries."""
     dead_time: datetime
-    """When it was given up, by the cluster's clock."""
+    """When the message became a dead letter, in cluster time."""
 
     @classmethod
     def of(cls, letter: message_pb2.DeadLetter) -> DeadLetter:
@@ -220,9 +220,9 @@ class DeadLetterPage:
 class RedriveResult:
     header: Header
     redriven: int
-    """How many are queued again."""
+    """Number of dead letters requeued."""
     left: int
-    """How many stay because the queue is full."""
+    """Number of dead letters not requeued because the queue is full."""
 
 
 @dataclass(frozen=True, slots=True)

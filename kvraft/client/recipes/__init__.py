@@ -1,17 +1,19 @@
-"""What applications build on leases, ready made: locks, leader elections and barriers.
+"""Distributed locks, leader elections and barriers, built on keys and leases.
 
-Whoever wants a lock or a leadership takes a `place` in a queue: a key of its own, attached to a lease that
-is kept alive. The keys of a queue are ordered by the revisions that created them, and the first is the
-holder, so the order is fair and the end of a lease, by a release or a crash, makes the next one first.
+lock, election       `Lock` and `Election`
+barrier              `Barrier`
+place                a contender's position in the wait queue
+names                key names under `kvraft/lock/`, `kvraft/election/` and `kvraft/barrier/`
+waiting              watches on those keys
 
-None of this gives mutual exclusion by itself. A holder that is paused (by its garbage collector, its
-machine, its network) loses its lease and may go on as if it had it, until it looks. What protects a
-resource is its *fencing token*, the revision of the holder's key, which is greater for each later holder:
-send it with every request to the resource, and let the resource refuse a token smaller than one it has
-seen. In kvraft itself a transaction or `compare_and_set` takes that part.
+Each contender creates a key attached to a lease. The key with the lowest creation revision is the holder, and
+each waiter watches its predecessor's key. Acquisition is therefore FIFO, and a release or crash promotes the
+next waiter.
 
-Whoever waits watches one key, that of the place before their own. The keys lie in the key-value space, under
-`kvraft/lock/`, `kvraft/election/` and `kvraft/barrier/` (`names`); `waiting` watches them.
+A lease alone does not guarantee mutual exclusion, because a paused holder can resume after it expires. The
+*fencing token*, the revision of the holder's key, increases with each holder. Send it with every request to
+the protected resource, which must reject tokens lower than the highest it has seen. For data in kvraft, use a
+transaction or `compare_and_set`.
 """
 
 from kvraft.client.recipes.barrier import Barrier

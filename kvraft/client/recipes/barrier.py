@@ -12,20 +12,20 @@ from kvraft.client.releases import Releases
 
 @checked
 class Barrier:
-    """A barrier of a name, among all clients of a cluster."""
+    """A named distributed barrier."""
 
     __slots__ = ("_key", "_kv", "_releases", "name")
 
     def __init__(self, kv: Kv, releases: Releases, name: str) -> None:
-        """Raises ValueError if `name` cannot be one."""
+        """Raises ValueError if `name` is invalid."""
         self._kv = kv
         self._releases = releases
         self._key = named_key("barrier", name)
         self.name = name
 
     async def hold(self, *, lease_id: int = 0) -> bool:
-        """Closes the barrier, and opens it again if this is cancelled; False if it was closed already. With a
-        lease it opens when that ends. Raises KvraftError."""
+        """Closes the barrier, or returns False if it is already closed. The barrier reopens if this call is
+        cancelled, or when the optional lease expires or is revoked. Raises KvraftError."""
         result = await self._releases.take(
             lambda: self._kv.compare_and_set(self._key, b"", expected_revision=0, lease_id=lease_id),
             self._undo,
@@ -37,8 +37,7 @@ class Barrier:
             await self._kv.compare_and_delete(self._key, expected_revision=held.header.revision)
 
     async def release(self) -> None:
-        """Opens the barrier, if it is closed, also if this is cancelled: all who wait go on. Raises
-        KvraftError."""
+        """Opens the barrier and wakes all waiters, even if cancelled. Raises KvraftError."""
         await self._releases.run(lambda: self._kv.delete(self._key))
 
     async def wait(self) -> None:

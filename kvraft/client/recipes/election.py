@@ -18,23 +18,23 @@ from kvraft.client.recipes.place import Held, Place, first_place
 
 @dataclass(frozen=True, slots=True)
 class Leader:
-    """Who leads, as others see it."""
+    """The current leader of an election."""
 
     value: bytes
-    """What it campaigned with."""
+    """The value that the leader passed to `campaign`."""
     fencing_token: int
-    """Greater than that of every earlier leader of the election."""
+    """A number greater than the token of every earlier leader of the election."""
 
 
 class Leadership(Held):
-    """Being elected: until it is resigned, by the end of the block or by `resign`, or lost.
+    """Leadership of an election, held until the block exits, `resign` is called or the lease is lost.
 
-    A leader that was paused may be one no longer without knowing it: send `fencing_token` with what it does,
-    as with a lock.
+    A paused leader can lose its leadership without noticing. Send `fencing_token` with its requests, as with
+    a `Lock`.
     """
 
     async def resign(self) -> None:
-        """Makes way for the next candidate, also if this is cancelled. May be repeated."""
+        """Passes leadership to the next candidate, even if cancelled. Idempotent."""
         await self._place.leave()
 
     async def __aenter__(self) -> Self:
@@ -43,42 +43,43 @@ class Leadership(Held):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Raises LeaseLost if the leadership was lost in the meantime and no other error is under way."""
+        """Raises LeaseLost if the leadership was lost and no other exception is propagating."""
         await self._leave(error)
 
 
 @checked
 class Election:
-    """An election of a name, among all clients of a cluster.
+    """A named leader election.
 
-    async with await client.election("scheduler").campaign(b"host-3") as leadership:
-        await schedule(leadership.fencing_token, until=leadership.lost)
+    Usage:
+
+        async with await client.election("scheduler").campaign(b"host-3") as leadership:
+            await schedule(leadership.fencing_token, until=leadership.lost)
     """
 
     __slots__ = ("_kv", "_leases", "_range", "name")
 
     def __init__(self, kv: Kv, leases: Leases, name: str) -> None:
-        """Raises ValueError if `name` cannot be one."""
+        """Raises ValueError if `name` is invalid."""
         self._kv = kv
         self._leases = leases
         self._range = queue_range("election", name)
         self.name = name
 
     async def campaign(self, value: bytes, *, ttl_s: float = 10.0) -> Leadership:
-        """Waits until this candidate leads, in the order of the candidates; `value` is what others see.
-        Raises KvraftError, LeaseLost if its own lease was lost while it waited."""
+        """Waits until this candidate is elected, in FIFO order, and publishes `value` to observers. Raises
+        KvraftError, or LeaseLost if the candidate's lease is lost while waiting."""
         place = Place(self._kv, self._leases, kind="election", name=self.name, value=value, ttl_s=ttl_s)
         await place.take()
         return Leadership(place)
 
     async def leader(self) -> Leader | None:
-        """Returns who leads now, if anybody does. Raises KvraftError."""
+        """Returns the current leader, or None. Raises KvraftError."""
         first = await first_place(self._kv, self._range)
         return None if first is None else Leader(first.value, first.create_revision)
 
     async def observe(self) -> AsyncIterator[Leader | None]:
-        """Yields who leads, now and at each change, `None` where nobody does. Never ends by itself. Raises
-        KvraftError."""
+        """Yields the current leader (or None), then every change, indefinitely. Raises KvraftError."""
         seen: Leader | None = None
         is_first = True
         while True:

@@ -11,24 +11,24 @@ from kvraft.client.recipes.place import Held, Place
 
 
 class Lock(Held):
-    """A fair lock of a name, among all clients of a cluster; entered once, so each block makes its own.
+    """A named, fair distributed lock. Each `Lock` object can be entered only once.
 
         async with client.lock("nightly-report", ttl_s=10) as lock:
             await write_report(fencing_token=lock.fencing_token)
 
-    **It gives no mutual exclusion by itself**: a holder that was paused for longer than `ttl_s` goes on while
-    the next one has the lock already. Send `fencing_token` with whatever the lock protects, and refuse
-    there what is smaller than the greatest seen.
+    **The lock alone does not guarantee mutual exclusion**: a holder paused for longer than `ttl_s` can resume
+    after another client has acquired it. Send `fencing_token` with every request to the protected resource,
+    which must reject tokens lower than the highest it has seen.
 
-    Entering waits for its turn, for ever: use `asyncio.timeout` for less. It raises KvraftError. Leaving
-    raises LeaseLost if the lock was lost in the meantime and no other error is under way; a block that is
-    cancelled, also while it leaves, makes way at once.
+    Entering waits indefinitely (use `asyncio.timeout` to limit it) and can raise KvraftError. Exiting raises
+    LeaseLost if the lock was lost and no other exception is propagating. Cancellation releases the lock
+    immediately, even during exit.
     """
 
     __slots__ = ("name",)
 
     def __init__(self, kv: Kv, leases: Leases, name: str, ttl_s: float) -> None:
-        """Raises ValueError if `name` cannot be one."""
+        """Raises ValueError if `name` is invalid."""
         super().__init__(Place(kv, leases, kind="lock", name=name, value=b"", ttl_s=ttl_s))
         self.name = name
 

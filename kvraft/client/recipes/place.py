@@ -91,8 +91,7 @@ class Place:
 
 
 class Held:
-    """A place that is the first: what a lock and a leadership have in common. The clock tells, at each use,
-    whether it is lost."""
+    """Base class of locks and leaderships. Each use checks the clock for lease expiry."""
 
     __slots__ = ("_place",)
 
@@ -101,8 +100,8 @@ class Held:
 
     @property
     def fencing_token(self) -> int:
-        """Greater than that of everybody who held it earlier. Raises LeaseLost if it is lost, RuntimeError
-        before it is held."""
+        """A number greater than the token of every earlier holder. Raises LeaseLost if the lease was lost, or
+        RuntimeError before acquisition."""
         lease_id = self.lease_id
         if self._place.lease.is_lost:
             raise loss_of(lease_id)
@@ -110,25 +109,26 @@ class Held:
 
     @property
     def key(self) -> bytes:
-        """Exists as long as it is held: what a transaction compares that must not be late."""
+        """The key that exists while the lock or leadership is held. Compare it to fence a transaction."""
         return self._place.key
 
     @property
     def lease_id(self) -> int:
-        """Keys attached to it are deleted when it is given back or lost."""
+        """ID of the underlying lease. Attached keys are deleted when it is released or lost."""
         return self._place.lease.lease_id
 
     @property
     def lost(self) -> asyncio.Event:
-        """Set when somebody else has it, or may have: stop."""
+        """Set when another client may have become the holder. Stop the protected work."""
         return self._place.lease.lost
 
     def when_lost(self, callback: Callable[[], None]) -> None:
-        """Calls this, once, when `lost` is set, or soon if it is; in the event loop, so it must not block."""
+        """Registers a callback to run once when `lost` is set, or soon if it is already set. The callback
+        runs in the event loop and must not block."""
         self._place.lease.when_lost(callback)
 
     def check(self) -> None:
-        """Raises LeaseLost if it is lost, or not held any more."""
+        """Raises LeaseLost if the lease was lost or released."""
         self._place.lease.check()
 
     async def _leave(self, error: BaseException | None) -> None:

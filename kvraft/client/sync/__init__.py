@@ -1,11 +1,10 @@
-"""The client for code without an event loop: the asyncio client in a thread of its own (`blocking`).
+"""The blocking client, which runs the asyncio client in a background thread.
 
-Each method is the asyncio method itself, wrapped: same arguments, same results, same errors,
-known to type checkers and editors, and nothing written twice.
+Each method wraps its asyncio counterpart and has the same typed arguments, results and errors.
 
-client               `SyncClient`; read this first
-blocking             the thread, and what wraps a method
-iterating            iterators over what the asyncio client gives one by one
-kv, watch, lease, recipes, sessions, prekeys, messages   the parts of a client
-contacts, groups, admin, auth, cluster                   and the others
+client               `SyncClient`, the entry point
+blocking             the event loop thread and the method wrapper
+iterating            blocking adapters for async iterators
+kv, watch, lease, recipes, auth, cluster   wrappers for the key-value and cluster APIs
+sessions, prekeys, messages, contacts, groups, admin   wrappers for the user data APIs
 """

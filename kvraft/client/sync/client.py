@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class SyncClient:
-    """A client of one cluster, for any number of threads. Arguments as for `Client`."""
+    """A thread-safe blocking client for one cluster. It takes the same arguments as `Client`."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class SyncClient:
         self._thread = LoopThread()
 
     def with_timeout(self, timeout_s: float) -> Self:
-        """Returns the same client for calls that may take another time, as `Client.with_timeout`."""
+        """Returns a view of this client with a different timeout. See `Client.with_timeout`."""
         other = object.__new__(type(self))
         other._client = self._client.with_timeout(timeout_s)
         other._thread = self._thread
@@ -132,30 +132,30 @@ class SyncClient:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The addresses, as given."""
+        """The configured endpoint addresses."""
         return self._client.endpoints
 
     def lock(self, name: str, *, ttl_s: float = 10.0) -> SyncLock:
-        """Returns a lock among all clients, as `Client.lock`."""
+        """Returns a distributed lock. See `Client.lock`."""
         from kvraft.client.sync.recipes import SyncLock
 
         return SyncLock(self._client.lock(name, ttl_s=ttl_s), self._thread)
 
     def election(self, name: str) -> SyncElection:
-        """Returns an election among all clients, as `Client.election`."""
+        """Returns a leader election. See `Client.election`."""
         from kvraft.client.sync.recipes import SyncElection
 
         return SyncElection(self._client.election(name), self._thread)
 
     def barrier(self, name: str) -> SyncBarrier:
-        """Returns a barrier for all clients, as `Client.barrier`."""
+        """Returns a distributed barrier. See `Client.barrier`."""
         from kvraft.client.sync.recipes import SyncBarrier
 
         return SyncBarrier(self._client.barrier(name), self._thread)
 
     def close(self) -> None:
-        """Gives back what is held, ends the calls under way (of other threads with ClientClosed, a write
-        that was sent with OutcomeUnknown), disconnects and ends the thread. May be repeated."""
+        """Releases held resources, disconnects and stops the client's thread. Idempotent. In-flight calls
+        raise ClientClosed, or OutcomeUnknown for writes that were already sent."""
         if self._thread.alive:
             self._thread.is_closing = True
             with contextlib.suppress(ClientClosed):  # another thread closes it too

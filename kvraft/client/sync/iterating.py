@@ -23,10 +23,10 @@ ItemT_co = TypeVar("ItemT_co", covariant=True)
 
 
 class SyncIterator(Generic[ItemT]):
-    """Iterates, and blocks until there is something; `with` closes it at the end of its block.
+    """A blocking iterator, and a context manager that closes it.
 
-    `close` may be called from any thread: an iteration under way then ends, as if nothing more came. Closing
-    the client ends it with ClientClosed.
+    Calling `close` from any thread ends the iteration normally. If the client is closed, the iteration raises
+    ClientClosed.
     """
 
     def __init__(self, thread: LoopThread, pages: AsyncGenerator[tuple[ItemT, ...], None]) -> None:
@@ -50,7 +50,7 @@ class SyncIterator(Generic[ItemT]):
         raise StopIteration
 
     def close(self) -> None:
-        """Ends the iteration in good order, whichever thread is at it. May be repeated."""
+        """Ends the iteration cleanly. Thread-safe and idempotent."""
         if not self._is_closed:
             self._is_closed = True
             with contextlib.suppress(ClientClosed):
@@ -154,7 +154,7 @@ class _Watched(Protocol[BatchT_co]):
 
 
 class Closing:
-    """What is iterated over by iterators of its own; `close` ends all of them, and `with` does at the end."""
+    """An iterable whose iterators all stop on `close` or at the end of a `with` block."""
 
     __slots__ = ("_is_closed", "_iterators")
 
@@ -171,7 +171,7 @@ class Closing:
         return iterator
 
     def close(self) -> None:
-        """Ends every iteration, whichever thread is at it. May be repeated."""
+        """Ends all iterations. Thread-safe and idempotent."""
         self._is_closed = True
         for each in self._iterators:
             if (iterator := each()) is not None:
@@ -200,7 +200,7 @@ class BlockingWatch(Closing, Generic[BatchT, ItemT]):
         return self._opened(SyncIterator(self._thread, _events(self._watch)))
 
     def batches(self) -> SyncIterator[BatchT]:
-        """Yields one item for each revision that changed something."""
+        """Yields the events in batches, one per revision."""
         return self._opened(SyncIterator(self._thread, one_by_one(self._watch.batches())))
 
 

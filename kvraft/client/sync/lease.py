@@ -41,43 +41,43 @@ class SyncLost(threading.Event):
 
 
 class SyncHeld(BlockingBlock[HeldT]):
-    """What is held as long as its lease lives, which the thread of the client keeps alive."""
+    """A resource backed by a lease that the client's thread renews."""
 
     __slots__ = ("lost",)
 
     def __init__(self, held: HeldT, thread: LoopThread) -> None:
         super().__init__(held, thread)
         self.lost: threading.Event = SyncLost(held)
-        """Set when the lease has ended, or may have: stop."""
+        """Set when the lease may have expired or been revoked."""
 
     @property
     def lease_id(self) -> int:
-        """What `put(..., lease_id=)` takes: keys attached to it are deleted when it ends."""
+        """The lease ID, for `put(..., lease_id=)`. Attached keys are deleted with the lease."""
         return self._service.lease_id
 
     def when_lost(self, callback: Callable[[], None]) -> None:
-        """Calls this, once, when `lost` is set, or soon if it is; in the client's thread, so it must not
-        block."""
+        """Registers a callback to run once when `lost` is set, or soon if it is already set. The callback
+        runs in the client's thread and must not block."""
         self._service.when_lost(callback)
 
     def check(self) -> None:
-        """Raises LeaseLost if the lease is lost, or not held any more."""
+        """Raises LeaseLost if the lease was lost or released."""
         self._service.check()
 
 
 class SyncHeldLease(SyncHeld[HeldLease]):
-    """A lease that is kept alive by the thread of the client while its block runs, as `HeldLease`."""
+    """The blocking version of `HeldLease`. The client's thread renews the lease."""
 
     __slots__ = ()
 
     @property
     def ttl_s(self) -> float:
-        """How long it lives after each renewal."""
+        """Time to live (TTL) after each renewal, in seconds."""
         return self._service.ttl_s
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended while it was held, or may have. By the clock."""
+        """Whether the lease may have been lost while held. Checks the clock, and is thread-safe."""
         return self._service.is_lost
 
     begin = blocking(HeldLease.begin)

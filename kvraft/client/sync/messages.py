@@ -15,7 +15,7 @@ from kvraft.client.sync.iterating import Closing, SyncIterator, blocking_stream
 
 
 class SyncReceivedMessage:
-    """A message that was handed out, as `ReceivedMessage`."""
+    """The blocking version of `ReceivedMessage`."""
 
     __slots__ = ("_message", "_thread", "delivery")
 
@@ -30,7 +30,7 @@ class SyncReceivedMessage:
 
     @property
     def seq(self) -> int:
-        """Its number in the queue; 0: it is ephemeral, and there is nothing to acknowledge."""
+        """Sequence number in the queue; 0 for an ephemeral message, which needs no acknowledgement."""
         return self.delivery.seq
 
     @property
@@ -47,8 +47,8 @@ class SyncReceivedMessage:
         self._thread.call(self._message.ack_soon)
 
     def nack(self, delay_s: float = 0.0, reason: str = "") -> None:
-        """Says that the message could not be handled: it is handed out again, at once or after `delay_s`.
-        Raises ValueError, TypeError."""
+        """Rejects the message, which is redelivered immediately or after `delay_s`. Raises ValueError or
+        TypeError."""
 
         async def nack() -> None:
             self._message.nack(delay_s, reason)
@@ -57,8 +57,7 @@ class SyncReceivedMessage:
 
 
 class SyncReceiver(Closing):
-    """Iterates over the messages of a device and blocks until there is one, as `Receiver`. `close`, from any
-    thread, ends it."""
+    """The blocking version of `Receiver`. Any thread can stop it with `close`."""
 
     __slots__ = ("_receiver", "_thread", "queue_empty")
 
@@ -67,7 +66,7 @@ class SyncReceiver(Closing):
         self._receiver = receiver
         self._thread = thread
         self.queue_empty = threading.Event()
-        """Set when everything that was queued when it began is handed out and acknowledged."""
+        """Set once all messages queued before the receiver started are acknowledged."""
 
     def __iter__(self) -> Iterator[SyncReceivedMessage]:
         return self._opened(SyncIterator(self._thread, self._received()))

@@ -19,28 +19,29 @@ class _SyncPlace(SyncHeld[PlaceT]):
 
     @property
     def fencing_token(self) -> int:
-        """Greater than that of everybody who held it earlier. Raises LeaseLost if it is lost."""
+        """A number greater than the token of every earlier holder. Raises LeaseLost if the lease was lost, or
+        RuntimeError before acquisition."""
         return self._service.fencing_token
 
     @property
     def key(self) -> bytes:
-        """Exists as long as it is held: what a transaction compares that must not be late."""
+        """The key that exists while the lock or leadership is held. Compare it to fence a transaction."""
         return self._service.key
 
 
 class SyncLock(_SyncPlace[Lock]):
-    """A fair lock of a name, as `Lock`: `with client.lock("nightly-report") as lock`."""
+    """The blocking version of `Lock`: `with client.lock("nightly-report") as lock`."""
 
     __slots__ = ()
 
     @property
     def name(self) -> str:
-        """Of the lock."""
+        """The name of the lock."""
         return self._service.name
 
 
 class SyncLeadership(_SyncPlace[Leadership]):
-    """Being elected, as `Leadership`."""
+    """The blocking version of `Leadership`."""
 
     __slots__ = ()
 
@@ -48,17 +49,17 @@ class SyncLeadership(_SyncPlace[Leadership]):
 
 
 class SyncElection(Blocking[Election]):
-    """An election of a name, as `Election`."""
+    """The blocking version of `Election`."""
 
     __slots__ = ()
 
     @property
     def name(self) -> str:
-        """Of the election."""
+        """The name of the election."""
         return self._service.name
 
     def campaign(self, value: bytes, *, ttl_s: float = 10.0) -> SyncLeadership:
-        """Waits until this candidate leads, as `Election.campaign`."""
+        """Waits until this candidate is elected. See `Election.campaign`."""
         leadership = self._thread.run(lambda: self._service.campaign(value, ttl_s=ttl_s))
         return SyncLeadership(leadership, self._thread)
 
@@ -67,13 +68,13 @@ class SyncElection(Blocking[Election]):
 
 
 class SyncBarrier(Blocking[Barrier]):
-    """A barrier of a name, as `Barrier`."""
+    """The blocking version of `Barrier`."""
 
     __slots__ = ()
 
     @property
     def name(self) -> str:
-        """Of the barrier."""
+        """The name of the barrier."""
         return self._service.name
 
     hold = blocking(Barrier.hold)

@@ -12,20 +12,19 @@ from kvraft.client.users.sessions import Gateway, Sessions
 
 
 class SyncSessionWatch(BlockingWatch[SessionEventBatch, SessionEvent]):
-    """Iterates over what happens to sessions and blocks until something does: as `SessionWatch`. Any thread
-    may `close` it."""
+    """The blocking version of `SessionWatch`. Any thread can stop it with `close`."""
 
     __slots__ = ()
 
 
 class SyncGateway(SyncHeld[Gateway]):
-    """A gateway whose lease is kept alive by the thread of the client while its block runs, as `Gateway`."""
+    """The blocking version of `Gateway`. The client's thread renews the lease."""
 
     __slots__ = ()
 
     @property
     def address(self) -> str:
-        """Where the gateway is."""
+        """The address of the gateway."""
         return self._service.address
 
     open = blocking(Gateway.open)
@@ -58,5 +57,5 @@ class SyncSessions(Blocking[Sessions]):
         return SyncSessionWatch(watch, self._thread)
 
     def gateway(self, address: str, ttl_s: float = 10.0) -> SyncGateway:
-        """Returns a gateway, whose sessions live as long as a `with` block runs and its process lives."""
+        """Returns a context manager that holds sessions. See `Sessions.gateway`."""
         return SyncGateway(self._service.gateway(address, ttl_s), self._thread)

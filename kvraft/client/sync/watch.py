@@ -7,6 +7,6 @@ from kvraft.client.sync.iterating import BlockingWatch
 
 
 class SyncWatch(BlockingWatch[EventBatch, Event]):
-    """Iterates over changes and blocks until there is one, as `Watch`. `close`, from any thread, ends it."""
+    """The blocking version of `Watch`. Any thread can stop it with `close`."""
 
     __slots__ = ()

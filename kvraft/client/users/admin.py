@@ -40,32 +40,32 @@ _AUDIT = Method("/kvraft.v1.AdminService/ListAuditEntries", admin_pb2.ListAuditE
 class EraseUserResult:
     header: Header
     existed: bool
-    """Whether there was such a user."""
+    """Whether the user existed."""
     erasure_id: int
-    """What `erasure` takes; 0: there was nothing to erase."""
+    """The ID to pass to `Admin.erasure` (0: there was nothing to erase)."""
     removed_rows: int
 
 
 @dataclass(frozen=True, slots=True)
 class Erasure:
-    """How far one node has come with an erasure."""
+    """The progress of an erasure on one node."""
 
     header: Header
     applied: bool
-    """Whether no read finds the user any more."""
+    """Whether reads no longer return the user's data."""
     log_clean: bool
-    """Whether no file of the node's log holds anything of the user any more."""
+    """Whether the user's data has been removed from the node's log files."""
     state_clean: bool
-    """Whether no file of its state does."""
+    """Whether the user's data has been removed from the node's state files."""
     clean_time: datetime | None
-    """When the node's files were last made anew; None: what was erased is still in them."""
+    """When the node's files were last rewritten; None if they still contain the erased data."""
     backups_until: datetime | None = None
-    """When the last backup is deleted that may hold the user, of those that the cluster makes by itself;
-    None: the node knows of none."""
+    """When the last scheduled backup that may contain the user will be deleted; None if the node knows of no
+    such backup."""
 
     @property
     def is_clean(self) -> bool:
-        """Whether nothing is left to do."""
+        """Whether the erasure is complete on this node."""
         return self.applied and self.log_clean and self.state_clean
 
     @classmethod
@@ -83,32 +83,33 @@ class Erasure:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A broken law."""
+    """An invariant violation found by a consistency check."""
 
     law: str
-    """COUNTER_LAW, DANGLING_REFERENCE, ORPHANED_BODY, REFERENCE_COUNT, MISPLACED_INDEX or UNREADABLE_ROW."""
+    """The violation: COUNTER_LAW, DANGLING_REFERENCE, ORPHANED_BODY, REFERENCE_COUNT, MISPLACED_INDEX or
+    UNREADABLE_ROW."""
     subject: str
-    """Where: a user, device, group."""
+    """The affected user, device or group."""
     detail: str
 
 
 @dataclass(frozen=True, slots=True)
 class CheckProgress:
-    """A step of a check."""
+    """A progress report from a consistency check."""
 
     header: Header
-    """`revision` is what is checked."""
+    """Contains the revision being checked."""
     findings: tuple[Finding, ...]
-    """What this step found."""
+    """Violations found since the previous report."""
     checked_rows: int
-    """So far."""
+    """Number of rows checked so far."""
     total_rows: int
-    """Roughly, as far as can be told so far."""
+    """Current estimate of the total number of rows."""
     done: bool
 
 
 class AuditAction(StrEnum):
-    """What was done."""
+    """The action recorded in an audit entry."""
 
     EXPORT_USER = "export-user"
     ERASE_USER = "erase-user"
@@ -123,9 +124,9 @@ class AuditAction(StrEnum):
     UPDATE_ISSUER = "update-issuer"
     DELETE_ISSUER = "delete-issuer"
     OPERATE = "operate"
-    """The cluster was operated, or all its data read: `subject` says what was asked for."""
+    """A cluster operation or a read of all data. `subject` identifies the request."""
     UNKNOWN = "unknown"
-    """The node is of a newer version."""
+    """A value unknown to this client version."""
 
     @classmethod
     def of(cls, number: int) -> AuditAction:
@@ -138,20 +139,20 @@ class AuditAction(StrEnum):
 class AuditEntry:
     revision: int
     time: datetime
-    """By the cluster's clock."""
+    """When the action occurred, in cluster time."""
     action: AuditAction
     user_id_sha256: bytes
-    """The entry can be checked against a user id, but does not keep it. Empty: it is about no user."""
+    """Hash of the affected user's ID, which is not itself stored; empty if no user is affected."""
     note: str
-    """Who asked and why, as they say."""
+    """The requester and justification, as stated by the caller."""
     principal: str = ""
-    """Who asked; empty: rights did not count."""
+    """The authenticated caller; empty if auth was disabled."""
     subject: str = ""
     """The role, principal, token or issuer that was changed."""
     previous_sha256: bytes = b""
-    """Of the entry before this one; empty: it was the first."""
+    """Hash of the previous entry; empty for the first entry."""
     sha256: bytes = b""
-    """Of this entry."""
+    """Hash of this entry."""
 
     @classmethod
     def of(cls, message: admin_pb2.AuditEntry) -> AuditEntry:
@@ -181,18 +182,18 @@ def first_broken(entries: Iterable[AuditEntry]) -> int | None:
 class AuditPage:
     header: Header
     entries: tuple[AuditEntry, ...]
-    """Newest first."""
+    """The audit entries, newest first."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
 
 @dataclass(frozen=True, slots=True)
 class UserExport:
-    """Iterates over the lines of an export, parsed: `async for line in client.admin.export_user("alice")`.
-    The last one has the kind `end`; an export without it is not whole.
+    """Iterates over the parsed lines of an export: `async for line in client.admin.export_user("alice")`. A
+    complete export ends with a line of kind `end`.
 
-    Raises KvraftError; NotFound if there is no such user. A stream that breaks raises: what is read again is
-    of another revision.
+    Raises NotFound if the user does not exist, or another KvraftError. A failed stream is not resumed,
+    because a new one would read a different revision.
     """
 
     _failover: Failover = field(repr=False)
@@ -205,7 +206,7 @@ class UserExport:
                     yield line
 
     async def pages(self) -> AsyncGenerator[tuple[dict[str, Any], ...], None]:
-        """The same in the pieces in which they arrive."""
+        """Yields the lines in pages, as received."""
         async with aclosing(_stream(self._failover, _EXPORT, self._request)) as responses:
             async for response in responses:
                 yield tuple(json.loads(line) for line in response.lines.splitlines())
@@ -213,9 +214,10 @@ class UserExport:
 
 @dataclass(frozen=True, slots=True)
 class StateCheck:
-    """Iterates over the steps of a check: `async for step in client.admin.check()`. The last one is `done`.
+    """Iterates over the progress of a consistency check: `async for step in client.admin.check()`. The last
+    report has `done` set.
 
-    Raises KvraftError. A stream that breaks raises: ask for another check.
+    Raises KvraftError. If the stream fails, start a new check.
     """
 
     _failover: Failover = field(repr=False)
@@ -228,7 +230,7 @@ class StateCheck:
                     yield step
 
     async def pages(self) -> AsyncGenerator[tuple[CheckProgress, ...], None]:
-        """The same, each step by itself."""
+        """Yields one page per progress report."""
         async with aclosing(_stream(self._failover, _CHECK, self._request)) as responses:
             async for response in responses:
                 findings = tuple(Finding(each.law, each.subject, each.detail) for each in response.findings)
@@ -245,7 +247,7 @@ class StateCheck:
 
 @checked
 class Admin:
-    """`client.admin`. Every method raises KvraftError."""
+    """`client.admin`: user export and erasure, checks and the audit log. Methods can raise KvraftError."""
 
     __slots__ = ("_failover", "_pipeline")
 
@@ -254,20 +256,20 @@ class Admin:
         self._pipeline = pipeline
 
     def export_user(self, user_id: str, *, note: str = "") -> UserExport:
-        """Returns everything that is stored of a user, at one revision. `note`, at most 256 bytes, says in
-        the audit entry who asks and why."""
+        """Exports all of a user's data at one revision. `note` (at most 256 bytes) records the requester and
+        justification in the audit log."""
         return UserExport(self._failover, admin_pb2.ExportUserRequest(user_id=user_id, note=note))
 
     async def erase_user(self, user_id: str, *, note: str = "") -> EraseUserResult:
-        """Removes everything of a user, for every reader at once; when the files of the nodes have lost it
-        too, `erasure` tells."""
+        """Erases all of a user's data, atomically for readers. Use `erasure` to track its removal from the
+        nodes' files."""
         request = admin_pb2.EraseUserRequest(user_id=user_id, note=note)
         header, response = await write(self._pipeline, "erase_user", request)
         return EraseUserResult(header, response.existed, response.erasure_id, response.removed_rows)
 
     async def erasure(self, erasure_id: int) -> dict[str, Erasure | KvraftError]:
-        """Asks every endpoint how far it has come; for one that does not answer, why. The erasure is done
-        when every node of the cluster `is_clean`."""
+        """Returns the erasure's progress, or an error, for each endpoint. The erasure is complete when
+        `is_clean` is true on every node of the cluster."""
         request = admin_pb2.GetErasureRequest(erasure_id=erasure_id)
 
         async def ask(endpoint: str) -> Erasure | KvraftError:
@@ -280,14 +282,14 @@ class Admin:
         return dict(zip(addresses, await asyncio.gather(*map(ask, addresses)), strict=True))
 
     def check(self, *, max_findings: int = 100) -> StateCheck:
-        """Looks at every row of user data for what breaks a law, until it has found as many (1 to 10,000)."""
+        """Checks all user data for invariant violations, up to the given number of findings (1 to 10,000)."""
         return StateCheck(self._failover, admin_pb2.CheckStateRequest(max_findings=max_findings))
 
     async def audit(
         self, *, page_size: int = 50, page_token: str = "", consistency: Consistency = LINEARIZABLE
     ) -> AuditPage:
-        """Reads one page of audit entries, newest first: at most `page_size` (1 to 1,000). For the next one
-        give its `next_page_token`."""
+        """Lists audit entries, newest first. Returns up to `page_size` (1 to 1,000) items; pass the result's
+        `next_page_token` as `page_token` to continue."""
         level, min_revision = consistency_fields(consistency)
         request = admin_pb2.ListAuditEntriesRequest(
             page_size=page_size, page_token=page_token, consistency=level, min_revision=min_revision

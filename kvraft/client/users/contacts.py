@@ -32,16 +32,16 @@ class Contact:
 
     contact_id: str
     display_name: str
-    """What the owner calls them."""
+    """The name that the owner gave the contact."""
     favorite: bool
     mute_until: datetime | None
-    """No notifications until then; None: not muted."""
+    """When the contact's notifications are unmuted; None if not muted."""
     data: bytes
-    """Opaque, for the application."""
+    """Opaque application data."""
     etag: str
-    """Names this state of the contact."""
+    """Version of the contact, for conditional updates."""
     mod_revision: int
-    """The revision that last changed it."""
+    """The revision that last modified the contact."""
 
     @classmethod
     def of(cls, message: contact_pb2.Contact) -> Contact:
@@ -60,23 +60,22 @@ class Contact:
 @checked
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ContactUpdate:
-    """What to set of a contact, which is created if it does not exist; at least one field. What is not given
-    stays as it is."""
+    """An update that creates or changes a contact. Set at least one field; omitted fields are unchanged."""
 
     contact_id: str
-    """Who: 1 to 64 bytes, no control characters. Need not be a user of the cluster."""
+    """The contact's ID: 1 to 64 bytes without control characters. It need not be a registered user."""
     display_name: str | Keep = KEEP
-    """At most 256 bytes."""
+    """The display name, at most 256 bytes."""
     favorite: bool | Keep = KEEP
     mute_until: datetime | Keep | None = KEEP
-    """With a time zone; None: not muted any more."""
+    """Mute the contact until this timezone-aware time. None unmutes it."""
     data: bytes | Keep = KEEP
-    """At most 4,096 bytes."""
+    """Opaque application data, at most 4,096 bytes."""
     etag: str = ""
-    """If given: the contact's present etag; "0": it must not exist."""
+    """If set, the contact's etag must match. "0" requires that the contact does not exist."""
 
     def to_message(self) -> contact_pb2.ContactUpdate:
-        """Raises ValueError."""
+        """Converts to a protobuf message. Raises ValueError."""
         message = contact_pb2.ContactUpdate(contact={"contact_id": self.contact_id}, etag=self.etag)
         for field in ("display_name", "favorite", "data"):
             value = getattr(self, field)
@@ -95,12 +94,12 @@ class ContactUpdate:
 
 
 class BlockScope(StrEnum):
-    """What is blocked."""
+    """The messages to which a block applies."""
 
     DIRECT = "direct"
-    """Messages to the user."""
+    """Direct messages only."""
     DIRECT_AND_GROUPS = "direct-and-groups"
-    """Also what the blocked user sends to groups that both are in."""
+    """Direct messages and messages to groups that both users belong to."""
 
 
 _SCOPES = {
@@ -115,7 +114,7 @@ class BlockedUser:
     user_id: str
     scope: BlockScope
     block_time: datetime
-    """Since when, by the cluster's clock."""
+    """When the user was blocked, in cluster time."""
 
     @classmethod
     def of(cls, message: contact_pb2.BlockedUser) -> BlockedUser:
@@ -126,14 +125,14 @@ class BlockedUser:
 class UpdateContactResult:
     header: Header
     contact: Contact
-    """As it is now."""
+    """The current state of the contact."""
 
 
 @dataclass(frozen=True, slots=True)
 class UpdateContactsResult:
     header: Header
     etag: str
-    """What all of them have now."""
+    """The new etag of all updated contacts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,57 +145,57 @@ class GetContactResult:
 class DeleteContactResult:
     header: Header
     deleted: bool
-    """Whether it existed."""
+    """Whether the contact existed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ContactPage:
     header: Header
     contacts: tuple[Contact, ...]
-    """By id."""
+    """The contacts, ordered by ID."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
 
 @dataclass(frozen=True, slots=True)
 class ContactChanges:
-    """What brings a copy of a user's contacts up to date."""
+    """The changes to a user's contacts since an earlier revision."""
 
     header: Header
     changed: tuple[Contact, ...]
-    """Contacts that are new or other than they were, by the revision that changed them."""
+    """Created or modified contacts, in revision order."""
     deleted: tuple[str, ...]
-    """Ids of contacts that are gone; the copy need not have had them."""
+    """IDs of deleted contacts, possibly including some that the caller never saw."""
     revision: int
-    """What to give as `since` the next time."""
+    """The value of `since` for the next `sync` call."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlockResult:
     header: Header
-    """`revision` is the one from which on it is in effect."""
+    """Contains the revision at which the block took effect."""
 
 
 @dataclass(frozen=True, slots=True)
 class UnblockResult:
     header: Header
     unblocked: bool
-    """Whether there was a block."""
+    """Whether the user had been blocked."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlockedPage:
     header: Header
     blocked: tuple[BlockedUser, ...]
-    """By id."""
+    """The blocked users, ordered by ID."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
 
 @checked
 class Contacts:
-    """`client.contacts`. Every method raises KvraftError; NotFound where there is no such user: nobody has
-    registered a device for them."""
+    """`client.contacts`: contacts and block lists. Methods raise NotFound for a user with no registered
+    device, or another KvraftError."""
 
     __slots__ = ("_failover", "_pipeline")
 
@@ -205,14 +204,14 @@ class Contacts:
         self._pipeline = pipeline
 
     async def update(self, user_id: str, update: ContactUpdate) -> UpdateContactResult:
-        """Creates or changes a contact. Raises Aborted if its etag is another than the one given,
-        ResourceExhausted if the user would have more than 10,000 contacts, and ValueError."""
+        """Creates or updates a contact. Raises Aborted on an etag mismatch, ResourceExhausted above 10,000
+        contacts per user, or ValueError."""
         request = contact_pb2.UpdateContactRequest(user_id=user_id, update=update.to_message())
         header, response = await write(self._pipeline, "update_contact", request)
         return UpdateContactResult(header, Contact.of(response.contact))
 
     async def update_many(self, user_id: str, updates: Sequence[ContactUpdate]) -> UpdateContactsResult:
-        """Updates 1 to 500 different contacts, as `update` does one, as one revision: all of them or none."""
+        """Atomically updates 1 to 500 distinct contacts in one revision. See `update`."""
         request = contact_pb2.BatchUpdateContactsRequest(
             user_id=user_id, updates=[update.to_message() for update in updates]
         )
@@ -231,7 +230,7 @@ class Contacts:
         return GetContactResult(Header.of(response.header), Contact.of(response.contact))
 
     async def delete(self, user_id: str, contact_id: str, *, etag: str = "") -> DeleteContactResult:
-        """Deletes a contact, if it exists. Raises Aborted if its etag is another than the one given."""
+        """Deletes a contact if it exists. Raises Aborted on an etag mismatch."""
         request = contact_pb2.DeleteContactRequest(user_id=user_id, contact_id=contact_id, etag=etag)
         header, response = await write(self._pipeline, "delete_contact", request)
         return DeleteContactResult(header, response.deleted)
@@ -244,8 +243,8 @@ class Contacts:
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
     ) -> ContactPage:
-        """Reads one page of contacts by id: at most `page_size` (1 to 1,000). For the next one give its
-        `next_page_token`."""
+        """Lists a user's contacts in ID order. Returns up to `page_size` (1 to 1,000) items; pass the
+        result's `next_page_token` as `page_token` to continue."""
         level, min_revision = consistency_fields(consistency)
         request = contact_pb2.ListContactsRequest(
             user_id=user_id,
@@ -260,16 +259,17 @@ class Contacts:
         )
 
     def all(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[Contact]:
-        """Returns all contacts of a user by id: `async for contact in client.contacts.all("alice")`."""
+        """Iterates over a user's contacts in ID order: `async for contact in
+        client.contacts.all("alice")`."""
         read = partial(self.list, user_id, consistency=consistency)
         return whole_list(read, lambda page: page.contacts)
 
     async def sync(
         self, user_id: str, since: int = 0, *, consistency: Consistency = LINEARIZABLE
     ) -> ContactChanges:
-        """Reads what brings a copy of a user's contacts up to date that is as of revision `since`, the
-        `revision` of the last synchronisation; 0: the copy is empty. Raises OutOfRange (RESYNC_REQUIRED) if
-        the copy is too old: begin again with an empty one."""
+        """Returns the changes to a user's contacts after `since`, the `revision` of the previous sync (0:
+        full sync). Raises OutOfRange (RESYNC_REQUIRED) if `since` is too old: discard the local copy and sync
+        from 0."""
         level, min_revision = consistency_fields(consistency)
         request = contact_pb2.ListContactsRequest(
             user_id=user_id,
@@ -300,14 +300,14 @@ class Contacts:
     async def block(
         self, user_id: str, blocked_id: str, *, scope: BlockScope = BlockScope.DIRECT
     ) -> BlockResult:
-        """Blocks somebody, who cannot tell, or changes what of them is blocked. Raises ResourceExhausted if
-        the user would have blocked more than 10,000."""
+        """Blocks a user or changes the scope of a block. The blocked user cannot detect it. Raises
+        ResourceExhausted above 10,000 blocks per user."""
         request = contact_pb2.BlockUserRequest(user_id=user_id, blocked_id=blocked_id, scope=_SCOPES[scope])
         header, _ = await write(self._pipeline, "block_user", request)
         return BlockResult(header)
 
     async def unblock(self, user_id: str, blocked_id: str) -> UnblockResult:
-        """Ends a block, if there is one."""
+        """Removes a block if it exists."""
         request = contact_pb2.UnblockUserRequest(user_id=user_id, blocked_id=blocked_id)
         header, response = await write(self._pipeline, "unblock_user", request)
         return UnblockResult(header, response.unblocked)
@@ -320,7 +320,7 @@ class Contacts:
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
     ) -> BlockedPage:
-        """Reads one page of whom a user has blocked, by id, as `list` does."""
+        """Lists blocked users in ID order, paginated like `list`."""
         level, min_revision = consistency_fields(consistency)
         request = contact_pb2.ListBlockedUsersRequest(
             user_id=user_id,
@@ -337,6 +337,6 @@ class Contacts:
         )
 
     def all_blocked(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[BlockedUser]:
-        """Returns all whom a user has blocked, by id."""
+        """Iterates over all blocked users in ID order."""
         read = partial(self.blocked, user_id, consistency=consistency)
         return whole_list(read, lambda page: page.blocked)

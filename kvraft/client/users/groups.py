@@ -27,14 +27,14 @@ _LIST_OF_USER = Method("/kvraft.v1.GroupService/ListUserGroups", group_pb2.ListU
 
 
 class GroupRole(StrEnum):
-    """What a member may do; each what those before it may."""
+    """A member's role in a group. Each role includes the permissions of the lower ones."""
 
     MEMBER = "member"
-    """Send and receive."""
+    """Can send and receive messages."""
     ADMIN = "admin"
-    """And change the group and its members."""
+    """Can also change the group and its membership."""
     OWNER = "owner"
-    """And delete the group and set roles."""
+    """Can also delete the group and assign roles."""
 
 
 _ROLES = {
@@ -49,16 +49,16 @@ _ROLE_OF = {number: role for role, number in _ROLES.items()}
 class Group:
     group_id: str
     title: str
-    """What people call it."""
+    """The display name of the group."""
     data: bytes
-    """Opaque, for the application."""
+    """Opaque application data."""
     member_count: int
     create_time: datetime
-    """By the cluster's clock."""
+    """When the group was created, in cluster time."""
     etag: str
-    """Names this state of the group, its members included."""
+    """Version of the group and its membership, for conditional updates."""
     mod_revision: int
-    """The revision that last changed it or its members."""
+    """The revision that last modified the group or its membership."""
 
     @classmethod
     def of(cls, message: group_pb2.Group) -> Group:
@@ -78,7 +78,7 @@ class GroupMember:
     user_id: str
     role: GroupRole
     join_revision: int
-    """They get what is sent after it."""
+    """The revision at which the user joined. The user receives messages sent after it."""
 
     @classmethod
     def of(cls, message: group_pb2.GroupMember) -> GroupMember:
@@ -87,12 +87,12 @@ class GroupMember:
 
 @dataclass(frozen=True, slots=True)
 class UserGroup:
-    """A group, as one of its members sees it."""
+    """A user's membership in a group."""
 
     group_id: str
     role: GroupRole
     join_revision: int
-    """The user gets what is sent after it."""
+    """The revision at which the user joined. The user receives messages sent after it."""
 
     @classmethod
     def of(cls, message: group_pb2.ListUserGroupsResponse.UserGroup) -> UserGroup:
@@ -101,34 +101,34 @@ class UserGroup:
 
 @dataclass(frozen=True, slots=True)
 class GroupResult:
-    """Of `create`, `get` and `update`."""
+    """The result of `Groups.create`, `Groups.get` and `Groups.update`."""
 
     header: Header
     group: Group
-    """As it is now."""
+    """The current state of the group."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteGroupResult:
     header: Header
     deleted: bool
-    """Whether it existed."""
+    """Whether the group existed."""
 
 
 @dataclass(frozen=True, slots=True)
 class AddMembersResult:
     header: Header
     added: int
-    """How many were not members before."""
+    """Number of users added, excluding existing members."""
     group: Group
-    """As it is now."""
+    """The current state of the group."""
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveMembersResult:
     header: Header
     removed: int
-    """How many were members."""
+    """Number of members removed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +140,7 @@ class SetRoleResult:
 class MemberPage:
     header: Header
     members: tuple[GroupMember, ...]
-    """By user id."""
+    """The members, ordered by user ID."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
@@ -149,16 +149,19 @@ class MemberPage:
 class UserGroupPage:
     header: Header
     groups: tuple[UserGroup, ...]
-    """By id."""
+    """The groups, ordered by ID."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
 
 @checked
 class Groups:
-    """`client.groups`. Every method raises KvraftError; NotFound where there is no such group, and
-    PermissionDenied (NOT_ADMIN, NOT_MEMBER) where the `actor_id` may not do it. Without one it is the
-    application that asks, which may do everything."""
+    """`client.groups`: groups and their members.
+
+    `actor_id` is the user whose group role is checked; without it, no role is required. Methods raise
+    NotFound for an unknown group, PermissionDenied (NOT_ADMIN, NOT_MEMBER) if the actor lacks the role, or
+    another KvraftError.
+    """
 
     __slots__ = ("_failover", "_pipeline")
 
@@ -175,9 +178,9 @@ class Groups:
         title: str = "",
         data: bytes = b"",
     ) -> GroupResult:
-        """Creates a group (1 to 64 bytes) with its owner and at most 999 further members, all of them users
-        with devices. Raises AlreadyExists, NotFound (USER_NOT_FOUND), and ResourceExhausted if a user would
-        be in more than 1,000 groups."""
+        """Creates a group (ID: 1 to 64 bytes) with an owner and at most 999 other members, who must all have
+        registered devices. Raises AlreadyExists, NotFound (USER_NOT_FOUND), or ResourceExhausted above 1,000
+        groups per user."""
         request = group_pb2.CreateGroupRequest(
             group={"group_id": group_id, "title": title, "data": data},
             owner_id=owner_id,
@@ -202,9 +205,8 @@ class Groups:
         etag: str = "",
         actor_id: str = "",
     ) -> GroupResult:
-        """Changes the title (at most 256 bytes), the data (at most 4,096 bytes) or both; what is not given
-        stays. An admin's right. Raises Aborted if the group's etag is another than the one given, and
-        ValueError."""
+        """Updates the title (at most 256 bytes), the data (at most 4,096 bytes) or both. Omitted fields are
+        unchanged. Requires the admin role. Raises Aborted on an etag mismatch, or ValueError."""
         request = group_pb2.UpdateGroupRequest(group={"group_id": group_id}, etag=etag, actor_id=actor_id)
         if title is not KEEP:
             request.group.title = title
@@ -218,16 +220,16 @@ class Groups:
         return GroupResult(header, Group.of(response.group))
 
     async def delete(self, group_id: str, *, etag: str = "", actor_id: str = "") -> DeleteGroupResult:
-        """Deletes a group, if it exists; what is queued for its members stays. An owner's right. Raises
-        Aborted if the group's etag is another than the one given."""
+        """Deletes a group if it exists, keeping messages that are already queued. Requires the owner role.
+        Raises Aborted on an etag mismatch."""
         request = group_pb2.DeleteGroupRequest(group_id=group_id, etag=etag, actor_id=actor_id)
         header, response = await write(self._pipeline, "delete_group", request)
         return DeleteGroupResult(header, response.deleted)
 
     async def add(self, group_id: str, user_ids: Sequence[str], *, actor_id: str = "") -> AddMembersResult:
-        """Adds 1 to 1,000 different users, all or none; who is a member already keeps their role. An admin's
-        right. Raises NotFound (USER_NOT_FOUND), ResourceExhausted (GROUP_FULL: more than 1,000 members;
-        TOO_MANY_GROUPS)."""
+        """Atomically adds 1 to 1,000 distinct users. Existing members keep their roles. Requires the admin
+        role. Raises NotFound (USER_NOT_FOUND) or ResourceExhausted (TOO_MANY_GROUPS, or GROUP_FULL above
+        1,000 members)."""
         request = group_pb2.AddGroupMembersRequest(group_id=group_id, user_ids=user_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "add_group_members", request)
         return AddMembersResult(header, response.added, Group.of(response.group))
@@ -235,10 +237,11 @@ class Groups:
     async def remove(
         self, group_id: str, user_ids: Sequence[str], *, actor_id: str = ""
     ) -> RemoveMembersResult:
-        """Removes 1 to 1,000 different users, all or none; who is no member is passed over. An admin's right
-        over members, an owner's over admins and owners, and everybody's over themselves. A group without
-        members is deleted. Raises FailedPrecondition (LAST_OWNER) if others would be left without an
-        owner."""
+        """Atomically removes 1 to 1,000 distinct users, skipping non-members. An empty group is deleted.
+
+        Users can remove themselves, admins can remove members, and owners can remove anyone. Raises
+        FailedPrecondition (LAST_OWNER) if the remaining members would have no owner.
+        """
         request = group_pb2.RemoveGroupMembersRequest(group_id=group_id, user_ids=user_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "remove_group_members", request)
         return RemoveMembersResult(header, response.removed)
@@ -246,8 +249,8 @@ class Groups:
     async def set_role(
         self, group_id: str, user_id: str, role: GroupRole, *, actor_id: str = ""
     ) -> SetRoleResult:
-        """Gives a member another role. An owner's right. Raises NotFound (MEMBER_NOT_FOUND), and
-        FailedPrecondition (LAST_OWNER) if there would be no owner."""
+        """Changes a member's role. Requires the owner role. Raises NotFound (MEMBER_NOT_FOUND), or
+        FailedPrecondition (LAST_OWNER) if no owner would remain."""
         request = group_pb2.SetGroupMemberRoleRequest(
             group_id=group_id, user_id=user_id, role=_ROLES[role], actor_id=actor_id
         )
@@ -262,8 +265,8 @@ class Groups:
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
     ) -> MemberPage:
-        """Reads one page of members by user id: at most `page_size` (1 to 1,000). For the next one give its
-        `next_page_token`."""
+        """Lists a group's members in user ID order. Returns up to `page_size` (1 to 1,000) items; pass the
+        result's `next_page_token` as `page_token` to continue."""
         level, min_revision = consistency_fields(consistency)
         request = group_pb2.ListGroupMembersRequest(
             group_id=group_id,
@@ -278,7 +281,7 @@ class Groups:
         )
 
     def all_members(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[GroupMember]:
-        """Returns all members of a group by user id."""
+        """Iterates over all members of a group in user ID order."""
         read = partial(self.members, group_id, consistency=consistency)
         return whole_list(read, lambda page: page.members)
 
@@ -290,8 +293,7 @@ class Groups:
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
     ) -> UserGroupPage:
-        """Reads one page of the groups of a user by id, as `members` does. Raises NotFound
-        (USER_NOT_FOUND)."""
+        """Lists a user's groups in ID order, paginated like `members`. Raises NotFound (USER_NOT_FOUND)."""
         level, min_revision = consistency_fields(consistency)
         request = group_pb2.ListUserGroupsRequest(
             user_id=user_id,
@@ -306,6 +308,6 @@ class Groups:
         )
 
     def all_of_user(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[UserGroup]:
-        """Returns all groups of a user by id."""
+        """Iterates over all of a user's groups in ID order."""
         read = partial(self.of_user, user_id, consistency=consistency)
         return whole_list(read, lambda page: page.groups)

@@ -12,4 +12,4 @@ class Keep(Enum):
 
 
 KEEP = Keep.KEEP
-"""The default of each field of an update: it stays as it is."""
+"""The default for update fields. It leaves the field unchanged."""

@@ -28,12 +28,12 @@ _COUNT = Method("/kvraft.v1.PrekeyService/CountPrekeys", prekey_pb2.CountPrekeys
 
 @dataclass(frozen=True, slots=True)
 class Prekey:
-    """The public half of a key."""
+    """A public prekey."""
 
     key_id: int
-    """The device's number of it, from 1 on; newer ones have higher numbers."""
+    """ID assigned by the device, starting at 1. Newer keys have higher IDs."""
     data: bytes
-    """As the application's protocol has it; 1 to 4,096 bytes."""
+    """The key in the application's format, 1 to 4,096 bytes."""
 
     @classmethod
     def of(cls, message: prekey_pb2.Prekey) -> Self:
@@ -46,21 +46,21 @@ class PrekeySet:
     """Prekeys of a device for one algorithm."""
 
     algorithm: str
-    """A name that the application gives it; 1 to 32 bytes."""
+    """Application-defined algorithm name, 1 to 32 bytes."""
     one_time: Sequence[Prekey] = ()
-    """Each goes to one caller; at most 100."""
+    """At most 100 one-time prekeys. Each is returned to only one caller."""
     last_resort: Prekey | None = None
-    """Goes to whoever asks when none of these is left; None: as before."""
+    """The prekey returned when no one-time prekeys remain. None keeps the current one."""
 
 
 @dataclass(frozen=True, slots=True)
 class PrekeyCount:
-    """What a device has left of an algorithm."""
+    """A device's remaining prekeys for one algorithm."""
 
     algorithm: str
     one_time: int
     last_key_id: int
-    """The highest number so far; the next one is to be higher."""
+    """The highest key ID uploaded so far. New keys need higher IDs."""
     has_last_resort: bool
 
     @classmethod
@@ -71,7 +71,7 @@ class PrekeyCount:
 
 @dataclass(frozen=True, slots=True)
 class PrekeyConflict:
-    """A one-time prekey that was left out: its number stands for other data."""
+    """A one-time prekey that was skipped because its ID was already used for different data."""
 
     algorithm: str
     key_id: int
@@ -79,11 +79,11 @@ class PrekeyConflict:
 
 @dataclass(frozen=True, slots=True)
 class UploadPrekeysResult:
-    """What an upload came to."""
+    """The result of a prekey upload."""
 
     header: Header
     counts: tuple[PrekeyCount, ...]
-    """What there is now, by algorithm."""
+    """The prekey counts after the upload, by algorithm."""
     conflicts: tuple[PrekeyConflict, ...]
 
 
@@ -94,45 +94,45 @@ class TakenPrekey:
     algorithm: str
     prekey: Prekey
     is_last_resort: bool
-    """Whether others may have it as well."""
+    """Whether this is the last-resort prekey, which other callers may also receive."""
 
 
 @dataclass(frozen=True, slots=True)
 class PrekeyBundle:
-    """What one needs to write to a device."""
+    """The public keys needed to start an encrypted conversation with a device."""
 
     device_id: str
     identity_key: bytes
-    """By which one knows the device. Another one than last time: tell people."""
+    """The device's identity key. Warn users when it changes."""
     signed_prekey: Prekey | None
     prekeys: tuple[TakenPrekey, ...]
-    """One for each algorithm that has any."""
+    """One prekey for each algorithm that has one available."""
 
 
 @dataclass(frozen=True, slots=True)
 class TakePrekeysResult:
-    """What one needs to write to a user."""
+    """The prekey bundles of a user's devices."""
 
     header: Header
     bundles: tuple[PrekeyBundle, ...]
-    """Of each device that has an identity key, by the order of their registration."""
+    """One bundle per device that has an identity key, in registration order."""
     device_set_revision: int
 
 
 @dataclass(frozen=True, slots=True)
 class DevicePrekeys:
-    """What a device has uploaded, and what is left of it."""
+    """A device's uploaded keys and remaining prekey counts."""
 
     device_id: str
     identity_key: bytes
     signed_key_id: int
-    """0: it has no signed prekey."""
+    """ID of the signed prekey (0: none)."""
     counts: tuple[PrekeyCount, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PrekeyCountsResult:
-    """What the devices of a user have left."""
+    """The remaining prekeys of a user's devices."""
 
     header: Header
     devices: tuple[DevicePrekeys, ...]
@@ -140,8 +140,8 @@ class PrekeyCountsResult:
 
 @checked
 class Prekeys:
-    """`client.prekeys`. Every method raises KvraftError; NotFound where there is no such user
-    (USER_NOT_FOUND) or device (DEVICE_NOT_FOUND)."""
+    """`client.prekeys`: public keys for end-to-end encryption. Methods raise NotFound (USER_NOT_FOUND,
+    DEVICE_NOT_FOUND) or another KvraftError."""
 
     __slots__ = ("_failover", "_pipeline")
 
@@ -158,10 +158,12 @@ class Prekeys:
         signed_prekey: Prekey | None = None,
         sets: Sequence[PrekeySet] = (),
     ) -> UploadPrekeysResult:
-        """Adds one-time prekeys of a device, and replaces what is given of the rest. Another `identity_key`
-        (at most 4,096 bytes) takes everything away that was uploaded before. What was uploaded or taken
-        before changes nothing, so an upload may be repeated. Raises FailedPrecondition (IDENTITY_KEY_MISSING)
-        the first time without one, and ResourceExhausted (TOO_MANY_PREKEYS)."""
+        """Adds one-time prekeys to a device and replaces any other keys that are passed.
+
+        Changing `identity_key` (at most 4,096 bytes) deletes all earlier keys. Prekeys that were already
+        uploaded or taken are ignored, so retries are safe. Raises FailedPrecondition (IDENTITY_KEY_MISSING)
+        if the first upload has no identity key, or ResourceExhausted (TOO_MANY_PREKEYS).
+        """
         request = prekey_pb2.UploadPrekeysRequest(
             user_id=user_id, device_id=device_id, identity_key=identity_key
         )
@@ -183,9 +185,9 @@ class Prekeys:
     async def take(
         self, user_id: str, device_ids: Sequence[str] = (), *, actor_id: str = ""
     ) -> TakePrekeysResult:
-        """Takes what one needs to write to the devices of a user, or to some of them. A one-time prekey goes
-        to one caller, ever. `actor_id` is the user who asks: after five times within an hour they get last
-        resorts."""
+        """Takes prekey bundles for some or all of a user's devices. Each one-time prekey goes to only one
+        caller. `actor_id` is the requesting user, who gets last-resort prekeys after 5 requests in an
+        hour."""
         request = prekey_pb2.TakePrekeysRequest(user_id=user_id, device_ids=device_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "take_prekeys", request)
         return TakePrekeysResult(
@@ -193,8 +195,7 @@ class Prekeys:
         )
 
     async def count(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> PrekeyCountsResult:
-        """Tells what the devices of a user have left: each uploads more when its one-time prekeys become
-        few."""
+        """Returns the remaining prekeys of a user's devices, so that they can upload more when low."""
         level, min_revision = consistency_fields(consistency)
         request = prekey_pb2.CountPrekeysRequest(
             user_id=user_id, consistency=level, min_revision=min_revision

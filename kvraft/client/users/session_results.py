@@ -11,12 +11,12 @@ from kvraft.v1 import session_pb2
 
 
 class OpenMode(StrEnum):
-    """What happens when a device has a session already."""
+    """The behaviour of `open` when the device already has a session."""
 
     TAKE_OVER = "take-over"
-    """The new session takes its place."""
+    """Replace the existing session."""
     FAIL_IF_OPEN = "fail-if-open"
-    """The new session is refused: AlreadyExists (SESSION_OPEN)."""
+    """Raise AlreadyExists (SESSION_OPEN)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,12 +25,13 @@ class Device:
 
     device_id: str
     label: str
-    """What people call it."""
+    """The display name of the device."""
     create_revision: int
-    """The revision that registered it."""
+    """The revision at which the device was registered."""
     create_time: datetime
     revoke_time: datetime | None
-    """Tokens issued to it until then are not accepted any more; None: it was never logged out alone."""
+    """The device's tokens issued up to this time are revoked; None if it was never logged out
+    individually."""
 
     @classmethod
     def of(cls, message: session_pb2.Device) -> Device:
@@ -46,18 +47,18 @@ class Device:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """Where a device is connected."""
+    """A device's connection to a gateway."""
 
     user_id: str
     device_id: str
     epoch: int
-    """Fencing token: the revision that opened it. Higher epochs win."""
+    """The revision that opened the session, used as a fencing token. Higher epochs supersede lower ones."""
     lease_id: int
-    """The lease it ends with."""
+    """ID of the lease to which the session is attached."""
     gateway_address: str
-    """Where the gateway is that holds the connection."""
+    """Address of the gateway that holds the connection."""
     info: bytes
-    """Opaque, for the application."""
+    """Opaque application data."""
     open_time: datetime
 
     @classmethod
@@ -78,29 +79,29 @@ class RegisterDeviceResult:
     header: Header
     device: Device
     created: bool
-    """Whether it is new."""
+    """Whether this call created the device."""
     device_set_revision: int
-    """The revision at which the user's set of devices changed last."""
+    """The revision at which the user's set of devices last changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceList:
     header: Header
     devices: tuple[Device, ...]
-    """At most 6, by the order of their registration."""
+    """The user's devices (at most 6), in registration order."""
     device_set_revision: int
-    """The revision at which the user's set of devices changed last."""
+    """The revision at which the user's set of devices last changed."""
     revoke_time: datetime | None
-    """Tokens of the user issued until then are not accepted any more; None: never logged out everywhere."""
+    """The user's tokens issued up to this time are revoked; None if never logged out on all devices."""
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveDeviceResult:
     header: Header
     purged_messages: int
-    """How many messages were queued for the device and are gone."""
+    """Number of queued messages deleted with the device."""
     device_set_revision: int
-    """The revision of the user's set of devices."""
+    """The revision at which the user's set of devices last changed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,23 +109,23 @@ class OpenSessionResult:
     header: Header
     session: Session
     replaced_epoch: int
-    """The epoch of the session whose place it took; 0: there was none."""
+    """Epoch of the replaced session (0: none)."""
 
 
 @dataclass(frozen=True, slots=True)
 class CloseSessionResult:
     header: Header
     closed: bool
-    """Whether this call closed it."""
+    """Whether this call closed the session."""
 
 
 @dataclass(frozen=True, slots=True)
 class RevokeSessionsResult:
     header: Header
     closed_sessions: int
-    """How many sessions were open."""
+    """Number of sessions closed."""
     revoke_time: datetime
-    """Tokens issued until then are not accepted any more."""
+    """Tokens issued up to this time are revoked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,20 +138,21 @@ class GetSessionResult:
 class SessionPage:
     header: Header
     sessions: tuple[Session, ...]
-    """By user and device."""
+    """The sessions, ordered by user and device."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Presence:
-    """What a viewer sees of a user."""
+    """A user's online status, as visible to the viewer."""
 
     user_id: str
     online: bool
     """Whether any device has a session."""
     last_seen_day: date | None
-    """If not: the day (UTC) on which a session of theirs last ended; None: never, or not for this viewer."""
+    """For an offline user, the UTC date on which the last session ended; None if there was none or it is
+    hidden from the viewer."""
 
     @classmethod
     def of(cls, message: session_pb2.GetPresenceResponse.Presence) -> Presence:
@@ -166,4 +168,4 @@ class Presence:
 class PresenceResult:
     header: Header
     presences: tuple[Presence, ...]
-    """One for each user that was asked for, in order."""
+    """One entry per requested user, in request order."""

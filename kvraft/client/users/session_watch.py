@@ -21,20 +21,20 @@ _WATCH = Method("/kvraft.v1.SessionService/WatchSessions", session_pb2.WatchSess
 
 
 class SessionEventKind(StrEnum):
-    """What happened to a session."""
+    """The type of a session event."""
 
     UNKNOWN = "UNKNOWN"
-    """Something this version of the library does not know."""
+    """A value unknown to this client version."""
     OPENED = "OPENED"
-    """The device had no session before."""
+    """A session was opened for a device that had none."""
     REPLACED = "REPLACED"
-    """A new session took the place of another, perhaps at another lease."""
+    """A new session replaced another, possibly under a different lease."""
     CLOSED = "CLOSED"
-    """Closed by its gateway, or with its device."""
+    """The gateway closed the session, or the device was removed."""
     REVOKED = "REVOKED"
     """The user was logged out."""
     EXPIRED = "EXPIRED"
-    """Its lease ended."""
+    """The session's lease expired or was revoked."""
 
 
 _KINDS = {
@@ -48,14 +48,14 @@ _KINDS = {
 
 @dataclass(frozen=True, slots=True)
 class SessionEvent:
-    """Something happened to a session."""
+    """A change to a session."""
 
     kind: SessionEventKind
     session: Session
-    """The new one of OPENED and REPLACED, else the one that ended."""
+    """The new session for OPENED and REPLACED; otherwise the session that ended."""
     revision: int
     replaced_epoch: int
-    """Of REPLACED: the epoch of the session whose place it took."""
+    """For REPLACED, the epoch of the replaced session."""
 
     @classmethod
     def of(cls, message: session_pb2.SessionEvent) -> SessionEvent:
@@ -65,25 +65,24 @@ class SessionEvent:
 
 @dataclass(frozen=True, slots=True)
 class SessionEventBatch:
-    """All that happened at one revision to the watched sessions. Never empty."""
+    """All changes to the watched sessions in one revision. Never empty."""
 
     revision: int
     events: tuple[SessionEvent, ...]
 
     @property
     def resume_revision(self) -> int:
-        """Where a watch goes on that has dealt with all of this batch: its `from_revision`."""
+        """The `from_revision` that resumes a watch after this batch."""
         return self.revision + 1
 
 
 @dataclass(frozen=True, slots=True)
 class SessionWatch:
-    """Iterates over what happens: `async for event in client.sessions.watch(...)`; `batches` gives the events
-    of a revision together. It does not end by itself, and goes from node to node, as `Watch`.
+    """Iterates over session events indefinitely: `async for event in client.sessions.watch(...)`. It fails
+    over like `Watch`.
 
-    Raises Compacted when no node has the history back to where the watch has to go on: list the sessions
-    then, and watch from the revision after that of the answer. Any other KvraftError when no node could be
-    watched for `timeout_s`.
+    Raises Compacted if no node retains the required history: list the sessions, then watch from the
+    response's revision + 1. Raises another KvraftError if no node is available for `timeout_s`.
     """
 
     _failover: Failover = field(repr=False)
@@ -99,7 +98,7 @@ class SessionWatch:
                     yield event
 
     async def batches(self) -> AsyncGenerator[SessionEventBatch, None]:
-        """Yields one item for each revision at which something happened."""
+        """Yields the events in batches, one per revision."""
         async with aclosing(follow(self._failover, _SessionFeed(self))) as revisions:
             async for revision, events in revisions:
                 yield SessionEventBatch(revision, events)

@@ -55,8 +55,8 @@ _MODES = {
 
 @checked
 class Sessions:
-    """`client.sessions`. Every method raises KvraftError; NotFound where there is no such user
-    (USER_NOT_FOUND), device (DEVICE_NOT_FOUND) or session (SESSION_NOT_FOUND)."""
+    """`client.sessions`: devices, sessions and presence. Methods raise NotFound (USER_NOT_FOUND,
+    DEVICE_NOT_FOUND, SESSION_NOT_FOUND) or another KvraftError."""
 
     __slots__ = ("_failover", "_leases", "_pipeline", "_releases")
 
@@ -69,9 +69,9 @@ class Sessions:
     # --- devices ------------------------------------------------------------------------------
 
     async def register_device(self, user_id: str, device_id: str, *, label: str = "") -> RegisterDeviceResult:
-        """Adds a device (1 to 32 bytes) to a user (1 to 64 bytes), and the user if it is the first one; a
-        device that is there gets the label (at most 64 bytes). Raises ResourceExhausted (TOO_MANY_DEVICES)
-        at the seventh."""
+        """Registers a device (ID: 1 to 32 bytes) and creates the user (ID: 1 to 64 bytes) if necessary. For
+        an existing device, updates the label (at most 64 bytes). Raises ResourceExhausted (TOO_MANY_DEVICES)
+        above 6 devices per user."""
         request = session_pb2.RegisterDeviceRequest(user_id=user_id, device_id=device_id, label=label)
         header, response = await write(self._pipeline, "register_device", request)
         return RegisterDeviceResult(
@@ -112,9 +112,9 @@ class Sessions:
         mode: OpenMode = OpenMode.TAKE_OVER,
         info: bytes = b"",
     ) -> OpenSessionResult:
-        """Opens the session of a device, which ends with the lease: see `gateway`. `gateway_address` (at most
-        255 bytes) and `info` (at most 1,024 bytes) are the application's. Raises FailedPrecondition
-        (LEASE_EXPIRED) and, with FAIL_IF_OPEN, AlreadyExists (SESSION_OPEN)."""
+        """Opens a device's session, attached to a lease; see also `gateway`. `gateway_address` (at most 255
+        bytes) and `info` (at most 1,024 bytes) are application-defined. Raises FailedPrecondition
+        (LEASE_EXPIRED) or, with FAIL_IF_OPEN, AlreadyExists (SESSION_OPEN)."""
         request = session_pb2.OpenSessionRequest(
             user_id=user_id,
             device_id=device_id,
@@ -127,14 +127,14 @@ class Sessions:
         return OpenSessionResult(header, Session.of(response.session), response.replaced_epoch)
 
     async def close(self, user_id: str, device_id: str, epoch: int) -> CloseSessionResult:
-        """Closes a session, unless another one has taken its place or it has ended."""
+        """Closes a session unless it has already ended or been replaced."""
         request = session_pb2.CloseSessionRequest(user_id=user_id, device_id=device_id, epoch=epoch)
         header, response = await write(self._pipeline, "close_session", request)
         return CloseSessionResult(header, response.closed)
 
     async def revoke(self, user_id: str, device_id: str = "") -> RevokeSessionsResult:
-        """Logs a user out everywhere, or one device: closes the sessions, and records the time up to which
-        tokens are not accepted any more. Queues are kept."""
+        """Logs a user out on one or all devices: closes the sessions and revokes the tokens issued so far.
+        Queues are kept."""
         request = session_pb2.RevokeSessionsRequest(user_id=user_id, device_id=device_id)
         # Not batched: the node may hold the response for a second, which would delay other writes.
         request.request_id.idempotency_key = os.urandom(16)
@@ -145,7 +145,7 @@ class Sessions:
     async def get(
         self, user_id: str, device_id: str, *, consistency: Consistency = LINEARIZABLE
     ) -> GetSessionResult:
-        """Tells where a device is connected."""
+        """Returns a device's current session."""
         level, min_revision = consistency_fields(consistency)
         request = session_pb2.GetSessionRequest(
             user_id=user_id, device_id=device_id, consistency=level, min_revision=min_revision
@@ -162,8 +162,8 @@ class Sessions:
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
     ) -> SessionPage:
-        """Reads one page, at most `page_size` (1 to 1,000), of the sessions of a user or of a lease; one of
-        the two is to be given. For the next page give its `next_page_token`."""
+        """Lists the sessions of either a user or a lease. Returns up to `page_size` (1 to 1,000) items; pass
+        the result's `next_page_token` as `page_token` to continue."""
         level, min_revision = consistency_fields(consistency)
         request = session_pb2.ListSessionsRequest(
             page_size=page_size, page_token=page_token, consistency=level, min_revision=min_revision
@@ -189,8 +189,8 @@ class Sessions:
     def watch(
         self, *, user_ids: Sequence[str] = (), lease_id: int = 0, from_revision: int = 0
     ) -> SessionWatch:
-        """Watches the sessions of 1 to 1,000 users, or of a lease, from a revision on; without one, from now
-        on. Raises ValueError unless one of the two is given."""
+        """Watches the sessions of either 1 to 1,000 users or a lease, starting at `from_revision` (default:
+        now). Raises ValueError unless exactly one of `user_ids` and `lease_id` is set."""
         if bool(user_ids) == bool(lease_id):
             raise ValueError("pass either user_ids or a lease_id")
         return SessionWatch(
@@ -203,7 +203,7 @@ class Sessions:
     async def presence(
         self, viewer_id: str, user_ids: Sequence[str], *, consistency: Consistency = LINEARIZABLE
     ) -> PresenceResult:
-        """Tells of 1 to 100 users who is online, as the viewer may know."""
+        """Returns the presence of 1 to 100 users, as visible to the viewer."""
         level, min_revision = consistency_fields(consistency)
         request = session_pb2.GetPresenceRequest(
             viewer_id=viewer_id, user_ids=user_ids, consistency=level, min_revision=min_revision
@@ -212,28 +212,28 @@ class Sessions:
         return PresenceResult(Header.of(response.header), tuple(map(Presence.of, response.presences)))
 
     def gateway(self, address: str, ttl_s: float = 10.0) -> Gateway:
-        """Returns a gateway, whose sessions live as long as its block runs and its process lives:
+        """Returns a context manager that holds sessions until the block exits or the process dies.
 
-        async with client.sessions.gateway("10.0.0.7:443") as gateway:
-            session = await gateway.open("alice", "phone")
-            async for message in client.messages.receive("alice", "phone", epoch=session.epoch):
-                ...
+            async with client.sessions.gateway("10.0.0.7:443") as gateway:
+                session = await gateway.open("alice", "phone")
+                async for message in client.messages.receive("alice", "phone", epoch=session.epoch):
+                    ...
 
-        Sessions cost no lease each, and receivers no stream: those of a client share one to the leader.
+        A gateway's sessions share one lease, and a client's receivers share one stream to the leader.
         """
         return Gateway(self, self._leases.hold(ttl_s), self._releases, address)
 
 
 @checked
 class Gateway:
-    """Holds a lease while its block runs, and opens sessions that end with it.
+    """A context manager that holds a lease and opens sessions attached to it.
 
-    When the gateway dies, its sessions end within the time to live and 2 s; when the block is left they end
-    with the lease, which is revoked: watches see EXPIRED. `lost` is set when the lease has ended, or may
-    have: the devices are to be let go then, since other gateways may have them already.
+    If the process dies, its sessions expire within the TTL + 2 s. Exiting the block revokes the lease, and
+    watchers see EXPIRED. When `lost` is set, disconnect the devices, because other gateways may have taken
+    them over.
 
-    Entering raises KvraftError. Leaving raises LeaseLost if the lease was lost in the meantime and no other
-    error is under way, and nothing else.
+    Entering raises KvraftError. Exiting raises only LeaseLost, if the lease was lost and no other exception
+    is propagating.
     """
 
     __slots__ = ("_lease", "_releases", "_sessions", "address")
@@ -246,27 +246,28 @@ class Gateway:
 
     @property
     def lost(self) -> asyncio.Event:
-        """Set when the lease has ended, or may have."""
+        """Set when the lease may have expired or been revoked."""
         return self._lease.lost
 
     @property
     def lease_id(self) -> int:
-        """What `client.sessions.watch(lease_id=...)` takes."""
+        """The lease ID, for `client.sessions.watch(lease_id=...)`."""
         return self._lease.lease_id
 
     def check(self) -> None:
-        """Raises LeaseLost if the lease is lost, or not held any more."""
+        """Raises LeaseLost if the lease was lost or released."""
         self._lease.check()
 
     def when_lost(self, callback: Callable[[], None]) -> None:
-        """Calls this, once, when `lost` is set, or soon if it is; in the event loop, so it must not block."""
+        """Registers a callback to run once when `lost` is set, or soon if it is already set. The callback
+        runs in the event loop and must not block."""
         self._lease.when_lost(callback)
 
     async def open(
         self, user_id: str, device_id: str, *, mode: OpenMode = OpenMode.TAKE_OVER, info: bytes = b""
     ) -> Session:
-        """Opens the session of a device here, by default in the place of the one it has. Closes it if this is
-        cancelled. Raises LeaseLost when the lease is lost, and what `Sessions.open` does."""
+        """Opens a session for a device on this gateway, by default replacing any existing one. Cancellation
+        closes the session. Raises LeaseLost or the errors of `Sessions.open`."""
         self._lease.check()
         lease_id = self.lease_id
 
@@ -279,8 +280,8 @@ class Gateway:
         return await self._releases.take(take, self.close)
 
     async def close(self, session: Session) -> bool:
-        """Closes a session of this gateway, also if this is cancelled. False: it has ended, or is another
-        gateway's by now."""
+        """Closes a session of this gateway, even if cancelled. Returns False if the session has already ended
+        or moved to another gateway."""
         closed = await self._releases.run(
             lambda: self._sessions.close(session.user_id, session.device_id, session.epoch)
         )
@@ -300,5 +301,5 @@ class Gateway:
         await self._lease.begin()
 
     async def end(self) -> None:
-        """Revokes the lease, and with it the sessions, also if this is cancelled."""
+        """Revokes the lease and ends its sessions, even if cancelled."""
         await self._lease.end()

@@ -1,19 +1,20 @@
-"""How calls reach a node, and what becomes of them when it fails.
+"""The client's transport: connections, batching, retries and failover.
 
-method, status       the RPCs of the contract; from the status of a failed attempt to an error
-endpoint, links      calls one node; what the connections to all of them have in common
-token                the token that a client shows with each call
-binding              the process and the event loop to which a client belongs
-failover             the endpoints of a cluster, and the one in use
-attempts, pacing     which endpoint a call goes to after a failure, and how long it goes on trying
-near                 the nodes in the zone of a client, for reads that need no leader
-leader               finds the leader, for calls that would make a detour and for what only the leader does
-pipeline             carries every write and every read of a key: as many in a message as wait together
-batch_stream         holds the queues of a client, its batches under way, and the stream they travel by
-batches              gives each call of a batch its part of the answer
-registration         numbers the batches, so that a write that is sent twice is applied once
-deadlines            ends each call at its time
-background           begins tasks again that somebody cancelled
-tracing              spans of calls, for programs that trace themselves
-following            follows changes from node to node, for watches of keys and of sessions
+method, status       RPC descriptors; conversion of gRPC statuses to exceptions
+endpoint, links      the connection to one node; settings shared by all connections
+token                the bearer token sent with each call
+binding              checks that a client stays in its process and event loop
+failover             the endpoint list and the current endpoint
+attempts, pacing     the retry policy and backoff
+near                 zone-local routing for reads that need no leader
+routes               endpoint selection for proxies: the known leader or a serving node
+leader               leader discovery
+pipeline             batching of concurrent writes and single-key reads
+batch_stream         request queues, in-flight batches and their stream
+batches              distribution of a batch's response to its calls
+registration         client registration and request IDs for deduplication
+deadlines            per-call timeouts
+background           restarts cancelled background tasks
+tracing              trace spans for calls
+following            failover and resumption of key and session watches
 """

@@ -242,7 +242,7 @@ def test_blocks_begin_and_end() -> None:
         assert ([each.user_id for each in page.blocked], page.next_page_token) == (["mallory"], "")
         assert (await client.contacts.unblock("alice", "eve")).unblocked
         assert not (await client.contacts.unblock("alice", "eve")).unblocked
-        with pytest.raises(InvalidArgument, match="nobody blocks themselves"):
+        with pytest.raises(InvalidArgument, match="users cannot block themselves"):
             await client.contacts.block("alice", "alice")
 
     with_client(scenario)

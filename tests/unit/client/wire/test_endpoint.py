@@ -24,7 +24,7 @@ def test_a_list_of_endpoints() -> None:
 
 @pytest.mark.parametrize("text", ["", "a", "a:", ":1", "a:0", "a:65536", "a:x", ",", "::1:7001", "a:²"])
 def test_what_is_not_an_endpoint_is_named(text: str) -> None:
-    with pytest.raises(ValueError, match="is not an endpoint: (expected|write)"):
+    with pytest.raises(ValueError, match=r"is not an endpoint: (expected|write)"):
         parse_endpoints(text)
 
 
