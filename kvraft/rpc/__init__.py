@@ -10,6 +10,7 @@ log needs no code here.
 
     client_port        everything that clients are served; read this first
     gate, calls        the door, and what each connection's calls may take
+    context            the interface between handlers and the server
     meters             what is counted of calls
     authority, callers           who calls
     rights, request_fields       what principals may do, by whose data it is

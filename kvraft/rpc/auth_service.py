@@ -4,17 +4,13 @@
 
 from __future__ import annotations
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.machine.users import auth, keys
 from kvraft.node.serving import Serving
 from kvraft.rpc.authority import Authority, credentials_of
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.rights import Rights
 from kvraft.v1 import auth_pb2
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class AuthServicer:

@@ -16,10 +16,8 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
-
-import grpc.aio
 
 from kvraft.api.authorization import ANONYMOUS, CLIENT_HEADER, token_in
 from kvraft.api.errors import RequestError
@@ -39,6 +37,7 @@ from kvraft.rpc.callers import (
     Refused,
 )
 from kvraft.rpc.calls import Call
+from kvraft.rpc.context import UnaryContext
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwks_refresh import JwksRefresher
 from kvraft.rpc.rights import Rights
@@ -283,7 +282,7 @@ class Authority:
         return pace
 
 
-def credentials_of(context: grpc.aio.ServicerContext[Any, Any]) -> Credentials:
+def credentials_of(context: UnaryContext) -> Credentials:
     """Returns what a caller shows: a token if there is one, else a certificate."""
     if (header := _metadata(context, _HEADER)) is not None:
         token = token_in(header)
@@ -297,7 +296,7 @@ def credentials_of(context: grpc.aio.ServicerContext[Any, Any]) -> Credentials:
     return Credentials(certificate=names[0] if names else "")
 
 
-def _metadata(context: grpc.aio.ServicerContext[Any, Any], wanted: str) -> str | None:
+def _metadata(context: UnaryContext, wanted: str) -> str | None:
     for name, value in context.invocation_metadata() or ():
         if name == wanted and isinstance(value, str):
             return value

@@ -7,20 +7,16 @@ import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.machine.keys import KV
 from kvraft.machine.machine import read_memory
 from kvraft.node.serving import Serving
+from kvraft.rpc.context import Context
 from kvraft.rpc.sending import send
 from kvraft.storage.chunks import chunks
 from kvraft.storage.data_directory import FORMAT_VERSION
 from kvraft.storage.interfaces import Identity, StateView
 from kvraft.v1 import backup_pb2
 from kvraft.version import __version__
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 async def send_backup(node: Serving, identity: Identity, context: Context, reader_timeout_s: float) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NoReturn
 
@@ -18,7 +18,8 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.api.reasons import UNREAD, Reason
 from kvraft.rpc.calls import CALL
-from kvraft.rpc.gate import CARRIED_ANSWER_BYTES, CarriedContext, Context, Gate
+from kvraft.rpc.context import Context
+from kvraft.rpc.gate import CARRIED_ANSWER_BYTES, CarriedContext, Gate
 from kvraft.rpc.rules import check_count, check_request_size
 from kvraft.rpc.sending import write
 from kvraft.v1 import pipeline_pb2
@@ -31,7 +32,7 @@ CALL_BYTES = CARRIED_ANSWER_BYTES + (5 << 10)
 
 
 class _Carried(CarriedContext):
-    """One of the calls, and as much of a `Context` as unary calls use."""
+    """One of the calls, and its `UnaryContext`."""
 
     __slots__ = ("_call", "_context", "answer", "has_failed", "position", "sent")
 
@@ -46,10 +47,10 @@ class _Carried(CarriedContext):
     def peer(self) -> str:
         return self._context.peer()
 
-    def auth_context(self) -> object:
+    def auth_context(self) -> Mapping[str, Iterable[bytes]]:
         return self._context.auth_context()
 
-    def invocation_metadata(self) -> Iterable[object]:
+    def invocation_metadata(self) -> Iterable[tuple[str, str | bytes]]:
         shared, parent = self._context.invocation_metadata() or (), self._call.trace_parent
         return (*shared, ("traceparent", parent)) if parent else shared
 
@@ -77,7 +78,7 @@ async def serve(
 
     async def answer(method: str, call: _Carried) -> None:
         with suppress(grpc.aio.AbortError):
-            call.answer = await gate.unary(method)(None, call)  # type: ignore[arg-type]
+            call.answer = await gate.unary(method)(None, call)
         ready.append(call)
         has_ready.set()
         if not call.has_failed:

@@ -14,7 +14,6 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
-import grpc.aio
 import structlog
 
 from kvraft.api import errors
@@ -24,6 +23,7 @@ from kvraft.machine.caller import NOBODY
 from kvraft.node.sharing import CALLER, CONNECTION, Share
 from kvraft.rpc import connections
 from kvraft.rpc.callers import Credentials, Judgement, LatestCredentials, Refused
+from kvraft.rpc.context import UnaryContext
 from kvraft.rpc.meters import Meters
 from kvraft.storage.interfaces import StateReader
 
@@ -86,7 +86,7 @@ class Calls:
         ascending."""
         self._timer: asyncio.TimerHandle | None = None
 
-    def enter(self, context: grpc.aio.ServicerContext[Any, Any]) -> Call:
+    def enter(self, context: UnaryContext) -> Call:
         """Counts a call that begins, until its task ends, which gRPC has made for it and which sends the
         answer. Raises RequestError (OVERLOADED)."""
         connection = context.peer()
@@ -171,7 +171,7 @@ class Call:
         """What the caller may do; None: nobody is asked."""
         self.ended_by: RequestError | None = None
         """What its caller is told, if this node ended it."""
-        self.context: grpc.aio.ServicerContext[Any, Any] | None = None
+        self.context: UnaryContext | None = None
         self.caller = NOBODY
         self.is_end_user = False
         self.is_stream = False

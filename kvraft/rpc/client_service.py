@@ -4,18 +4,14 @@
 
 from __future__ import annotations
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.clients import CLIENT_IDLE_MS
 from kvraft.machine.results import RegisterClientResult
 from kvraft.node.serving import Serving
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.rules import invalid
 from kvraft.v1 import client_pb2
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class ClientServicer:

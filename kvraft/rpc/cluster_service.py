@@ -8,9 +8,6 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api.errors import RequestError
 from kvraft.api.invitation import Invitation
 from kvraft.api.reasons import Reason
@@ -23,6 +20,7 @@ from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
 from kvraft.rpc.backups import send_backup
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.log_hash import hash_log
 from kvraft.rpc.member_requests import check_add, check_member_id, check_update
@@ -35,8 +33,6 @@ from kvraft.version import __version__
 TRANSFER_S = 5.0
 """How long another node may take to lead."""
 TRANSFER_LOOK_S = 0.05
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class ClusterServicer:

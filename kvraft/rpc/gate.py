@@ -33,6 +33,7 @@ from kvraft.api.reasons import UNREAD, Reason
 from kvraft.node import levels
 from kvraft.rpc.callers import Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
+from kvraft.rpc.context import Context, UnaryContext
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.redaction import redact, visible_error
@@ -40,10 +41,10 @@ from kvraft.storage.errors import StorageError
 from kvraft.v1 import kv_pb2, message_pb2, operation_pb2, pipeline_pb2
 from kvraft.wire.status import to_status
 
-Context = grpc.aio.ServicerContext[Any, Any]
 Decode = Callable[[bytes], Any]
 Encode = Callable[[Any], bytes]
 Behavior = Callable[[Any, Context], Any]
+UnaryBehavior = Callable[[Any, UnaryContext], Any]
 Judge = Callable[[Call, Operation], Awaitable[None]]
 Audit = Callable[[Operation, Message], Awaitable[None]]
 
@@ -184,11 +185,11 @@ class Gate(grpc.GenericRpcHandler):
             return self._overladen
         return self._handlers.get(details.method, self._unknown)
 
-    def unary(self, path: str) -> Behavior:
+    def unary(self, path: str) -> UnaryBehavior:
         """Returns what serves a unary call of the contract that another call carries, or refuses it."""
         handler: Any = self._handlers.get(path)
         is_served = handler is not None and not handler.response_streaming and path.startswith("/kvraft.")
-        return cast(Behavior, handler.stream_unary if is_served else self._unknown.stream_stream)
+        return cast(UnaryBehavior, handler.stream_unary if is_served else self._unknown.stream_stream)
 
     def _refusing(self, error: RequestError) -> grpc.RpcMethodHandler[Any, Any]:
         """Returns the handler of calls that are not served."""

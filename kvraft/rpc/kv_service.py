@@ -14,12 +14,10 @@ import sys
 from collections.abc import AsyncIterator, Iterator
 from itertools import islice
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.machine import kv
 from kvraft.node.serving import Serving
 from kvraft.rpc import kv_requests, kv_responses, page_tokens, rules
+from kvraft.rpc.context import Context
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.key_pages import Query, Row, count_rows, take_page
@@ -34,8 +32,6 @@ SLICE_BYTES_MAX = 256 << 10
 """What a long read takes between two breaths of the loop, and a page of StreamRange. A trade:
 with slices of 500 rows streams were about a third faster, but a put beside a scan took 26 to 37 ms and
 not 9 to 13 (medians of three interleaved runs, three nodes and their callers on two busy cores)."""
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class KvServicer:

@@ -7,9 +7,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from itertools import islice
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api import errors
 from kvraft.api.reasons import Reason
 from kvraft.machine import leases
@@ -19,6 +16,7 @@ from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
 from kvraft.rpc import gate
+from kvraft.rpc.context import Context
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.lease_requests import check_lease_id, check_renewals, last_of_page, page_of
@@ -30,8 +28,6 @@ from kvraft.v1 import lease_pb2
 KEYS_MAX = 10_000
 KEYS_BYTES_MAX = 3 << 20
 """Of the keys in one answer."""
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class LeaseServicer:

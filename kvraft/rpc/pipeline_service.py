@@ -11,9 +11,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -23,6 +20,7 @@ from kvraft.machine.results import ListResult
 from kvraft.node.serving import Serving
 from kvraft.rpc import batch_call, pipeline_requests
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.context import Context
 from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.freshness import until_fresh
@@ -34,8 +32,6 @@ from kvraft.rpc.outbox import Outbox
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send_held
 from kvraft.v1 import pipeline_pb2
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class PipelineServicer:

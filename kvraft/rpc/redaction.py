@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-import grpc.aio
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.context import UnaryContext
 from kvraft.v1 import cluster_pb2, message_pb2
 
 _PRIVATE_METADATA = ("leader_address", "node_id")
@@ -35,7 +33,7 @@ def visible_error(error: RequestError) -> RequestError:
     return RequestError(error.reason, message, field=error.field, metadata=metadata, applied=error.applied)
 
 
-def redact(response: Message, context: grpc.aio.ServicerContext[Any, Any]) -> None:
+def redact(response: Message, context: UnaryContext) -> None:
     """Edits a response to an end user in place."""
     if isinstance(response, message_pb2.ReceiveMessagesResponse):
         for event in response.events:

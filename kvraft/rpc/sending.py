@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 
 from kvraft.api import errors
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.context import Context
 from kvraft.rpc.redaction import redact
 from kvraft.v1 import message_pb2
 
@@ -16,9 +17,7 @@ READER_TIMEOUT_S = 30.0
 """How long an answer waits for a caller that does not read. Streams pin pages of the state meanwhile."""
 
 
-async def send(
-    context: grpc.aio.ServicerContext[Message, Message], message: Message, reader_timeout_s: float
-) -> None:
+async def send(context: Context, message: Message, reader_timeout_s: float) -> None:
     """Waits until the message is taken. Raises RequestError: SLOW_READER after `reader_timeout_s`, OVERLOADED
     if there is no room to keep it until then, RIGHTS_CHANGED if the credentials have lapsed; CancelledError
     if there is nobody to answer any more."""
@@ -40,21 +39,17 @@ def _only_closes(message: Message) -> bool:
     )
 
 
-async def send_held(
-    context: grpc.aio.ServicerContext[Message, Message], answer: bytes, reader_timeout_s: float
-) -> None:
+async def send_held(context: Context, answer: bytes, reader_timeout_s: float) -> None:
     """Sends what the call holds already, as `send` does."""
     await write(context, answer, reader_timeout_s)
     CALL.get().release(len(answer))
 
 
-async def write(
-    context: grpc.aio.ServicerContext[Message, Message], answer: bytes, reader_timeout_s: float
-) -> None:
+async def write(context: Context, answer: bytes, reader_timeout_s: float) -> None:
     """Sends what others account for, as `send` does."""
     try:
         async with asyncio.timeout(reader_timeout_s):
-            await context.write(answer)  # type: ignore[arg-type]
+            await context.write(answer)
     except TimeoutError:
         # gRPC has it until the call ends, and so it counts.
         raise errors.slow_reader(reader_timeout_s) from None

@@ -11,9 +11,6 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from functools import partial
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine import keys
@@ -29,6 +26,7 @@ from kvraft.node.watches.watching import (
     WatchStream,
 )
 from kvraft.rpc import gate
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.key_pages import key_value
 from kvraft.rpc.kv_requests import check_range
@@ -37,8 +35,6 @@ from kvraft.rpc.sending import send
 from kvraft.rpc.watch_responses import PROGRESS_INTERVAL_S, deliveries, pages
 from kvraft.storage.interfaces import Change
 from kvraft.v1 import kv_pb2
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class WatchService:

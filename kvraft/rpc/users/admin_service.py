@@ -14,12 +14,10 @@ from collections.abc import Iterator
 from contextlib import closing
 from datetime import timedelta
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.machine.users import audit, keys
 from kvraft.machine.users.check import StateCheck
 from kvraft.node.serving import Serving
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page
@@ -35,8 +33,6 @@ SLICE_BYTES = 256 << 10
 """What is read between two breaths of the loop."""
 PROGRESS_S = 0.5
 """How often a check that finds nothing says how far it has come."""
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class AdminServicer(UserService):

@@ -13,20 +13,16 @@ import struct
 from collections.abc import Iterator
 from typing import NamedTuple
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import blocks, contacts
 from kvraft.machine.users.contacts import ContactChange
+from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.v1 import common_pb2, contact_pb2
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 _REVISIONS = struct.Struct(">QQ")
 _MAY_BE_OLD = (common_pb2.CONSISTENCY_AT_LEAST, common_pb2.CONSISTENCY_STALE)

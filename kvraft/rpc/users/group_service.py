@@ -4,19 +4,16 @@
 
 from __future__ import annotations
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import groups
+from kvraft.rpc.context import Context
 from kvraft.rpc.pages import Page
 from kvraft.rpc.users.checks import check_group_id, check_user_id
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2
 
-Context = grpc.aio.ServicerContext[Message, Message]
 UserGroup = group_pb2.ListUserGroupsResponse.UserGroup
 
 

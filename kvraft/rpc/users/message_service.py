@@ -7,7 +7,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any
 
-import grpc
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
@@ -20,6 +19,7 @@ from kvraft.machine.users.rows import has_device
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.rpc import rules
+from kvraft.rpc.context import Context
 from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users import ephemeral, message_responses, pulling
@@ -31,8 +31,6 @@ from kvraft.rpc.users.user_requests import pipelined_command
 from kvraft.rpc.users.user_service import UserService
 from kvraft.v1 import message_pb2, user_data_pb2
 from kvraft.wire.status import code_number
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class MessageServicer(UserService):

@@ -4,15 +4,11 @@
 
 from __future__ import annotations
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.machine.users import prekeys
+from kvraft.rpc.context import Context
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.v1 import prekey_pb2
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class PrekeyServicer(UserService):

@@ -9,9 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.node.deliveries.delivery_stream import READER_TIMEOUT_MS, DeliveryStream
@@ -26,6 +23,7 @@ from kvraft.node.deliveries.events import (
 )
 from kvraft.node.serving import Serving
 from kvraft.rpc import gate
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
@@ -36,8 +34,6 @@ from kvraft.wire.status import code_number
 RESPONSE_BYTES_MAX = 64 << 10
 """A frame ends when it has so much; one event more may exceed it."""
 _EVENT_BYTES = 32
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class ReceiveService:

@@ -6,14 +6,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import sessions
 from kvraft.machine.users.presence import presence
 from kvraft.node.serving import Serving
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.session_requests import SessionPage, check_device, check_presence
@@ -21,8 +19,6 @@ from kvraft.rpc.users.session_watch import SessionWatch
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2
-
-Context = grpc.aio.ServicerContext[Message, Message]
 
 
 class SessionServicer(UserService):

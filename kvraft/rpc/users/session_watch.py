@@ -10,9 +10,6 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import aclosing
 
-import grpc
-from google.protobuf.message import Message
-
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -20,6 +17,7 @@ from kvraft.machine.users import sessions
 from kvraft.machine.users.space import SessionEnd
 from kvraft.node.serving import Serving
 from kvraft.node.watches.watching import Canceled, Created, Delivery, Events, Progress, WatchOrder
+from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.sending import send
 from kvraft.rpc.users.session_requests import watched_rows
@@ -27,7 +25,6 @@ from kvraft.rpc.watch_responses import PROGRESS_INTERVAL_S, deliveries, pages
 from kvraft.storage.interfaces import Change
 from kvraft.v1 import session_pb2
 
-Context = grpc.aio.ServicerContext[Message, Message]
 Kind = session_pb2.SessionEvent.Kind
 
 _KINDS: dict[SessionEnd, Kind] = {

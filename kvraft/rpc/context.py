@@ -1,0 +1,42 @@
+"""The interface that handlers need from the server of a call. `grpc.aio.ServicerContext` implements it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, NoReturn, Protocol
+
+
+class UnaryContext(Protocol):
+    """A call with one request and one response, sent directly or inside a BatchCall."""
+
+    def peer(self) -> str:
+        """Returns the remote address of the connection."""
+        ...
+
+    def auth_context(self) -> Mapping[str, Iterable[bytes]]:
+        """Returns the TLS properties of the connection."""
+        ...
+
+    def invocation_metadata(self) -> Iterable[tuple[str, str | bytes]] | None:
+        """Returns the request headers."""
+        ...
+
+    async def read(self) -> object:
+        """Returns the next request, or an end-of-stream marker."""
+        ...
+
+    async def abort(self, code: Any, details: str, trailers: Any, /) -> NoReturn:
+        """Ends the call with an error status."""
+        ...
+
+
+class Context(UnaryContext, Protocol):
+    """A call that can also stream responses."""
+
+    async def write(self, response: Any, /) -> None:
+        """Sends a message, which may already be serialized."""
+        ...
+
+    async def send_initial_metadata(self, headers: tuple[tuple[str, str], ...], /) -> None:
+        """Sends the response headers."""
+        ...
