@@ -27,7 +27,7 @@ from kvraft.rpc.users.message_requests import check_batch, check_queue, check_se
 from kvraft.rpc.users.message_responses import show_sent
 from kvraft.rpc.users.queue_pages import DeadLetterPage, QueuePage
 from kvraft.rpc.users.receive_service import ReceiveService
-from kvraft.rpc.users.user_requests import pipelined_command
+from kvraft.rpc.users.user_requests import fill_pipelined
 from kvraft.rpc.users.user_service import UserService
 from kvraft.v1 import message_pb2, user_data_pb2
 from kvraft.wire.status import code_number
@@ -63,16 +63,16 @@ class MessageServicer(UserService):
         batch = command_pb2.Command()
         rules.number(batch, request.request_id)
         refused: dict[int, RequestError] = {}
+        commands = batch.list.commands
         for position, each in enumerate(request.requests):
             try:
-                write = pipelined_command(user_data_pb2.UserDataCommand(send_message=each))
-            except RequestError as error:
+                fill_pipelined(commands.add().user_data, user_data_pb2.UserDataCommand(send_message=each))
+            except RequestError as error:  # unlike in a Pipeline batch, an invalid message fails alone
+                del commands[-1]
                 refused[position] = error
-            else:
-                batch.list.commands.add().MergeFromString(write.command)
         revision = self._node.revision
         applied: Iterator[Answer] = iter(())
-        if batch.list.commands:
+        if commands:
             answer = await self._batches.write(
                 rules.Write(batch.SerializeToString(), grows_state=True),
                 client_id=batch.client_id,

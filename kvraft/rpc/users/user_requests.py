@@ -78,13 +78,6 @@ def user_data_command(kind: str, request: Any) -> Write:
     return Write(command.SerializeToString(), _OPERATIONS[type(request)].grows)
 
 
-def pipelined_command(request: user_data_pb2.UserDataCommand) -> Write:
-    """Returns the command of one of a batch."""
-    command = command_pb2.Command()
-    grows_state = fill_pipelined(command.user_data, request)
-    return Write(command.SerializeToString(), grows_state)
-
-
 def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb2.UserDataCommand) -> bool:
     """Makes of an empty command that of one of a batch; whether a full disk forbids it."""
     kind = request.WhichOneof("command")
