@@ -13,12 +13,13 @@ from kvraft.api.addresses import is_loopback
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated
 from kvraft.client.wire.endpoint import is_local
+from kvraft.client.wire.routes import KnownLeader, find_serving
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.cache import Cache, Totals
 from kvraft.proxy.callers import Caller, Service, method_of
 from kvraft.proxy.policy import Policy
 from kvraft.proxy.pool import headers_for
-from kvraft.proxy.routing import KnownLeader, Nodes, find_serving
+from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 
 __all__ = ["Backend", "Caller", "KnownLeader", "method_of"]

@@ -33,7 +33,7 @@ from kvraft.proxy.batch_calls import BatchCalls
 from kvraft.proxy.cache import Cache
 from kvraft.proxy.policy import Allowance
 from kvraft.proxy.pool import PooledFailover
-from kvraft.proxy.routing import KnownLeader, Nodes, Way
+from kvraft.proxy.routing import Nodes, Way
 from kvraft.v1 import (
     cluster_pb2,
     common_pb2,
@@ -75,9 +75,7 @@ class Caller:
         known: Method[Message] = method_of(method)
         failover = self.failover if timeout_s is None else self.failover.with_timeout(timeout_s)
         if _is_ephemeral(request):
-            return await Attempts(KnownLeader(self._nodes, self._headers), failover.pacing).call(
-                known, request
-            )
+            return await Attempts(self._nodes.to_leader(self._headers), failover.pacing).call(known, request)
         if isinstance(request, cluster_pb2.StatusRequest):
             return await self._status(failover, method_of(method), request)
         if isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait"):
@@ -98,7 +96,7 @@ class Caller:
         are where they have to be."""
         status = await failover.call(method, request)
         if status.header.leader_id not in (0, status.header.member_id):
-            route = KnownLeader(self._nodes, self._headers)
+            route = self._nodes.to_leader(self._headers)
             with suppress(Unavailable, grpc.aio.AioRpcError):
                 leader = await route.find()
                 its_own: cluster_pb2.StatusResponse = await leader.unary(method, request, STATUS_S)

@@ -7,35 +7,26 @@ import asyncio
 import copy
 import itertools
 import math
-from contextlib import suppress
-
-import grpc.aio
-from grpc_health.v1 import health_pb2
 
 from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, Unavailable
-from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.pool import Pool, PooledFailover, headers_for
 from kvraft.tls.files import TlsFiles
 
 LEADER_S = 1.0
 """How long the leader's address is cached."""
-FOLLOW_S = 3.0
-"""How often a stream at the leader checks for a new leader."""
 NODE_S = 1.0
 """How long a successful health check is cached."""
-HEALTH_S = 0.5
-"""Timeout of a health check."""
 STREAMS_PER_TURN = 500
 """Consecutive streams that go to one node before the next node takes its turn."""
 
 _FIND_LEADER = (FIND_LEADER_HEADER, "1")
 """Asks for the leader's address, which nodes otherwise hide from end users."""
-_HEALTH = "/grpc.health.v1.Health/Check"
 
 
 class Nodes:
@@ -53,6 +44,10 @@ class Nodes:
         count = len(self.calls.addresses)
         self._healthy = [HealthyNode(self.calls, (index + 1) % count) for index in range(count)]
         self._opened = itertools.count()
+
+    def to_leader(self, headers: Headers) -> KnownLeader:
+        """Returns a caller's route to the leader."""
+        return KnownLeader(self.leader, self.streams, headers)
 
     def assign(self) -> HealthyNode:
         """Returns the node for a new stream."""
@@ -144,52 +139,6 @@ class HealthyNode:
             self._checked_s = -math.inf
 
 
-class KnownLeader:
-    """One caller's route to the leader."""
-
-    __slots__ = ("_cache", "_pool", "headers")
-
-    def __init__(self, nodes: Nodes, headers: Headers) -> None:
-        self._cache = nodes.leader
-        self._pool = nodes.streams
-        self.headers = headers
-
-    async def find(self) -> Endpoint:
-        """Returns the leader's endpoint. Raises KvraftError."""
-        return self._pool.endpoint(await self._cache.find(self.headers), self.headers)
-
-    async def is_another_than(self, endpoint: Endpoint) -> None:
-        """Waits until another node leads. The previous leader may hang and never report it."""
-        while True:
-            await asyncio.sleep(FOLLOW_S)
-            with suppress(KvraftError):
-                if await self._cache.find(self.headers) != endpoint.address:
-                    return
-
-    def leave(self, endpoint: Endpoint) -> None:
-        """Notes that the endpoint has failed."""
-        self._cache.forget(endpoint.address)
-
-
-class KnownNode:
-    """One caller's route to a healthy node."""
-
-    __slots__ = ("_headers", "_pool", "healthy")
-
-    def __init__(self, nodes: Nodes, headers: Headers) -> None:
-        self.healthy = nodes.assign()
-        self._pool = nodes.streams
-        self._headers = headers
-
-    async def find(self) -> Endpoint:
-        """Returns the node's endpoint. Raises Unavailable."""
-        return self._pool.endpoint(await self.healthy.find(), self._headers)
-
-    def leave(self, endpoint: Endpoint) -> None:
-        """Notes that the endpoint has failed."""
-        self.healthy.forget(endpoint.address)
-
-
 class Way:
     """The routes of one stream."""
 
@@ -198,28 +147,10 @@ class Way:
     def __init__(self, nodes: Nodes, headers: Headers) -> None:
         self.pool = nodes.streams
         self.headers = headers
-        self.leader = KnownLeader(nodes, headers)
-        self.node = KnownNode(nodes, headers)
+        self.leader = nodes.to_leader(headers)
+        self.node = KnownNode(nodes.assign(), nodes.streams, headers)
 
     @property
     def failover(self) -> Failover:
         """A new failover, which the stream need not keep or close."""
         return PooledFailover(self.pool, self.headers, self.node.healthy.failover)
-
-
-async def find_serving(failover: Failover) -> bool:
-    """Goes on to a node that serves, if there is one. Returns whether any answers."""
-    answers = False
-    for _ in failover.addresses:
-        endpoint = failover.endpoint
-        call = endpoint.relay(_HEALTH, (), HEALTH_S)
-        with suppress(grpc.aio.AioRpcError):
-            await call.write(health_pb2.HealthCheckRequest().SerializeToString())
-            await call.done_writing()
-            if isinstance(answer := await call.read(), bytes):
-                health = health_pb2.HealthCheckResponse.FromString(answer)
-                if health.status == health_pb2.HealthCheckResponse.SERVING:
-                    return True
-                answers = True
-        failover.leave(endpoint)
-    return answers
