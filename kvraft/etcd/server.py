@@ -10,7 +10,6 @@ from typing import Any
 
 import grpc.aio
 import structlog
-from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2, health_pb2_grpc
@@ -29,7 +28,7 @@ from kvraft.process import signals
 from kvraft.proxy.backend import Backend
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.renewal import LOOK_INTERVAL_S, renew
-from kvraft.wire.servers import SERVER_OPTIONS, listen
+from kvraft.wire.servers import SERVER_OPTIONS, listen, method_handler
 from kvraft.wire.status import unexpected
 
 _SERVED: dict[str, Callable[..., Awaitable[Any]]] = {
@@ -65,12 +64,6 @@ _WAITING_MAX = 16
 _NO_LIMIT = -1
 _STOP_GRACE_S = 2.0
 """How long calls that are under way may take once the process is to end. Watches do not end by themselves."""
-_KINDS: dict[tuple[bool, bool], Callable[..., grpc.RpcMethodHandler[Any, Any]]] = {
-    (False, False): grpc.unary_unary_rpc_method_handler,
-    (False, True): grpc.unary_stream_rpc_method_handler,
-    (True, True): grpc.stream_stream_rpc_method_handler,
-}
-"""By whether requests and answers are streams."""
 _log = structlog.get_logger(__name__)
 
 _Context = grpc.aio.ServicerContext[Any, Any]
@@ -143,11 +136,7 @@ class EtcdServer:
                 await context.abort(refusal.code, refusal.text)
             return response
 
-        return _KINDS[method.client_streaming, method.server_streaming](
-            answer,
-            request_deserializer=message_factory.GetMessageClass(method.input_type).FromString,
-            response_serializer=message_factory.GetMessageClass(method.output_type).SerializeToString,
-        )
+        return method_handler(method, answer)
 
     async def _call(self, context: _Context) -> Call:
         """Returns a call with the rights of whoever makes it. Raises Unauthenticated."""

@@ -6,7 +6,7 @@ others are one command of the log (`kvraft.rpc.writes`), and need none.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import grpc
@@ -15,13 +15,7 @@ from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 
 from kvraft.api.operations import contract
 from kvraft.rpc.writes import TRANSLATIONS, Writes
-
-_HANDLER: dict[tuple[bool, bool], Callable[..., grpc.RpcMethodHandler[Any, Any]]] = {
-    (False, False): grpc.unary_unary_rpc_method_handler,
-    (False, True): grpc.unary_stream_rpc_method_handler,
-    (True, True): grpc.stream_stream_rpc_method_handler,
-}
-"""By whether requests and answers are streams."""
+from kvraft.wire.servers import method_handler
 
 
 class NotServedError(Exception):
@@ -43,10 +37,7 @@ def handlers(
 
 def _handler(method: MethodDescriptor, room: object, writes: Writes) -> grpc.RpcMethodHandler[Any, Any]:
     request = message_factory.GetMessageClass(method.input_type)
-    response = message_factory.GetMessageClass(method.output_type)
     behavior = getattr(room, method.name, writes if request in TRANSLATIONS else None)
     if behavior is None:
         raise NotServedError(f"{method.full_name} is no command of the log, and {room} does not serve it")
-    return _HANDLER[method.client_streaming, method.server_streaming](
-        behavior, request_deserializer=request.FromString, response_serializer=response.SerializeToString
-    )
+    return method_handler(method, behavior)
