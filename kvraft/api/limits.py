@@ -78,3 +78,15 @@ NAME_BYTES_MAX = 64
 TOKEN_DAYS_MAX = 366
 BATCH_CALL_MAX = 128
 """Calls of one BatchCall."""
+BATCH_OPERATIONS_MAX = 1_000
+DELETE_RANGE_LIMIT_MAX = 10_000
+"""Also the default."""
+BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
+"""Of a range's `start` and `end`: the first key after the longest key can be named."""
+BATCH_COMMANDS_MAX = 1_000
+BATCH_KEYS_MAX = 1_000
+IDEMPOTENCY_KEY_BYTES = range(16, 65)
+PAGE_SIZE_MAX = 1_000
+TXN_DEPTH_MAX = 8
+"""Transactions inside each other, the outermost counted. Protobuf reads messages only so deep (100), and
+what is proposed must be readable in every message that will carry it."""

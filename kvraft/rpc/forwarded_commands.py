@@ -13,20 +13,26 @@ from collections.abc import Sequence
 from google.protobuf.message import DecodeError
 
 from kvraft.api.limits import (
+    BATCH_COMMANDS_MAX,
+    BATCH_OPERATIONS_MAX,
+    BOUND_BYTES_MAX,
+    DELETE_RANGE_LIMIT_MAX,
+    IDEMPOTENCY_KEY_BYTES,
     KEY_BYTES_MAX,
     LEASE_TTL_MS_MAX,
     LEASE_TTL_MS_MIN,
+    PAGE_SIZE_MAX,
     REQUEST_BYTES_MAX,
+    TXN_DEPTH_MAX,
     TXN_OPERATIONS_MAX,
     VALUE_BYTES_MAX,
 )
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.expiry import CANDIDATES_MAX
 from kvraft.raft.types import Term
-from kvraft.rpc import lease_requests, renewals, txn_requests
-from kvraft.rpc.kv_requests import BATCH_OPERATIONS_MAX, BOUND_BYTES_MAX, DELETE_RANGE_LIMIT_MAX, check_key
-from kvraft.rpc.pipeline_requests import BATCH_COMMANDS_MAX
-from kvraft.rpc.rules import IDEMPOTENCY_KEY_BYTES, PAGE_SIZE_MAX, invalid
+from kvraft.rpc import lease_requests, renewals
+from kvraft.rpc.kv_requests import check_key
+from kvraft.rpc.rules import invalid
 from kvraft.rpc.users import user_requests
 
 COMMAND_BYTES_MAX = 2 * REQUEST_BYTES_MAX
@@ -146,7 +152,7 @@ def _check_list(commands: command_pb2.CommandList, term: Term) -> None:
 def _check_txn(txn: command_pb2.TxnCommand, *, depth: int, counted: int) -> int:
     """Returns how many comparisons and operations were counted."""
     counted += len(txn.compares) + len(txn.success) + len(txn.failure)
-    if depth > txn_requests.DEPTH_MAX or counted > TXN_OPERATIONS_MAX:
+    if depth > TXN_DEPTH_MAX or counted > TXN_OPERATIONS_MAX:
         raise invalid("txn", f"has more than {counted} parts, {depth} inside each other")
     for compare in txn.compares:
         _check_compare(compare)

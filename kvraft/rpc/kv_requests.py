@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from kvraft.api.limits import (
+    BATCH_OPERATIONS_MAX,
+    BOUND_BYTES_MAX,
+    DELETE_RANGE_LIMIT_MAX,
+    KEY_BYTES_MAX,
+    VALUE_BYTES_MAX,
+)
 from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.keys import prefix_end
@@ -16,13 +22,6 @@ from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, check_count, check_request_size, invalid, number, numbered
 from kvraft.v1 import kv_pb2
-
-BATCH_OPERATIONS_MAX = 1_000
-DELETE_RANGE_LIMIT_MAX = 10_000
-"""Also the default."""
-BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
-"""Of a range's `start` and `end`: the first key after the longest key can be named."""
-
 
 _OPERATIONS = operations()
 

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import KEY_BYTES_MAX, LIST_WORK_MAX, VALUE_BYTES_MAX
+from kvraft.api.limits import (
+    BATCH_COMMANDS_MAX,
+    BATCH_KEYS_MAX,
+    KEY_BYTES_MAX,
+    LIST_WORK_MAX,
+    VALUE_BYTES_MAX,
+)
 from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
@@ -24,8 +30,6 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import kv_pb2, pipeline_pb2
 from kvraft.wire.status import code_number
 
-BATCH_COMMANDS_MAX = 1_000
-BATCH_KEYS_MAX = 1_000
 RESPONSE_BYTES_MAX = 3 << 20
 """Of the answers in one response, but that the first large one always fits; within what gRPC carries."""
 SMALL_ANSWER_BYTES = 200

@@ -9,15 +9,17 @@ from typing import NamedTuple
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import REQUEST_BYTES_MAX
+from kvraft.api.limits import (
+    IDEMPOTENCY_KEY_BYTES,
+    PAGE_SIZE_MAX,
+    REQUEST_BYTES_MAX,
+)
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.v1 import common_pb2
 
-IDEMPOTENCY_KEY_BYTES = range(16, 65)
 PAGE_SIZE_DEFAULT = 100
-PAGE_SIZE_MAX = 1_000
 
 
 class Write(NamedTuple):

@@ -10,15 +10,16 @@ from collections.abc import Callable
 from typing import Any
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import TXN_OPERATIONS_MAX, VALUE_BYTES_MAX
+from kvraft.api.limits import (
+    PAGE_SIZE_MAX,
+    TXN_DEPTH_MAX,
+    TXN_OPERATIONS_MAX,
+    VALUE_BYTES_MAX,
+)
 from kvraft.internal.v1 import command_pb2
 from kvraft.rpc import gate, kv_requests, rules
-from kvraft.rpc.rules import PAGE_SIZE_MAX, Write, invalid, within
+from kvraft.rpc.rules import Write, invalid, within
 from kvraft.v1 import kv_pb2
-
-DEPTH_MAX = 8
-"""Transactions inside each other, the outermost counted. Protobuf reads messages only so deep (100), and
-what is proposed must be readable in every message that will carry it."""
 
 _WRITES: dict[str, Callable[[Any], Write]] = {
     "put": kv_requests.put_command,
@@ -99,9 +100,9 @@ class _Conversion:
                     _fill_range(operation.range, added.range)
                 case "txn":
                     _refuse_number(operation.txn)
-                    if depth == DEPTH_MAX:
+                    if depth == TXN_DEPTH_MAX:
                         raise invalid(
-                            "", f"is too deep: at most {DEPTH_MAX} transactions are inside each other"
+                            "", f"is too deep: at most {TXN_DEPTH_MAX} transactions are inside each other"
                         )
                     self.transaction(operation.txn, added.txn, depth=depth + 1)
                 case _:

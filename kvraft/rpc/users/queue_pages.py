@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from itertools import chain
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import DEVICE_ID_BYTES_MAX
+from kvraft.api.limits import (
+    DEVICE_ID_BYTES_MAX,
+    PAGE_SIZE_MAX,
+)
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import queues
 from kvraft.machine.users.rows import find_user, has_device, users_after
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
-from kvraft.rpc.rules import PAGE_SIZE_MAX
 from kvraft.rpc.users import message_responses
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.message_requests import check_queue
