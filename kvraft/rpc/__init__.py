@@ -17,6 +17,7 @@ log needs no code here.
     end_users, redaction         permissions of end users, and the internals hidden from them
     jwt_verifier, jwt_cache      authentication of end users
     jwks, jwks_download, jwks_refresh   issuers' public keys
+    token_clock                  the time used for token expiry
     logout                       the delay of a revocation's response
     auditing                     who has operated the cluster
     registry           from the contract to handlers

@@ -41,6 +41,7 @@ from kvraft.rpc.context import UnaryContext
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwks_refresh import JwksRefresher
 from kvraft.rpc.rights import Rights
+from kvraft.rpc.token_clock import expiry_time_ms
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.pace import Pace
 from kvraft.wire.servers import LOCAL
@@ -168,7 +169,7 @@ class Authority:
         return Refused(Reason.CREDENTIALS_INVALID, EXPIRED) if self._has_expired(known) else known
 
     def _has_expired(self, judgement: Judgement) -> bool:
-        return 0 < judgement.expire_ms <= self._node.time_ms()
+        return 0 < judgement.expire_ms <= expiry_time_ms(self._node.time_ms())
 
     def _recheck(self, call: Call) -> Refused | None:
         """Returns why a call may not continue. Reads the state only if it changed since the last check."""
@@ -208,7 +209,7 @@ class Authority:
 
     def _affected(self, calls: Iterable[Call]) -> list[Call]:
         """Selects the calls that need a check, without reading the state for each."""
-        node, now_ms = self._node, self._node.time_ms()
+        node, now_ms = self._node, expiry_time_ms(self._node.time_ms())
         (revision, clock_ms), self._looked = self._looked, (node.revision, node.clock_ms)
         revoked = (
             set(revocations.changed_since(node.state, clock_ms))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import OrderedDict
 from hashlib import sha256
 from weakref import WeakValueDictionary
@@ -11,6 +10,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.caller import Caller
 from kvraft.machine.users import auth, keys, revocations
 from kvraft.node.serving import Serving
+from kvraft.rpc import token_clock
 from kvraft.rpc.callers import EXPIRED, Refused
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwt_verifier import InvalidTokenError, JwtVerifier, UnknownKeyError
@@ -46,7 +46,7 @@ class JwtCache:
             return Refused(Reason.CREDENTIALS_INVALID, str(error), may_be_new=True, issuer=error.issuer)
         except InvalidTokenError as error:
             return Refused(Reason.CREDENTIALS_INVALID, str(error))
-        if user.expire_ms <= now_ms:
+        if user.expire_ms <= token_clock.expiry_time_ms(now_ms):
             return Refused(Reason.CREDENTIALS_INVALID, EXPIRED)
         cutoff_ms, revision = revocations.cutoff(self._node.state, user.user_id, user.device_id)
         if user.issue_ms <= cutoff_ms:
@@ -68,7 +68,7 @@ class JwtCache:
 
     def _verify(self, token: str, now_ms: int) -> EndUser:
         # Replicated time is behind on a node that has just started or is catching up.
-        now_ms = max(now_ms, wall_clock_ms()) if not self._node.knows_all_committed else now_ms
+        now_ms = max(now_ms, token_clock.wall_clock_ms()) if not self._node.knows_all_committed else now_ms
         claims = self._verifier.verify(token, now_ms)
         rate = claims.key.issuer.operations_per_second
         return EndUser(
@@ -81,8 +81,3 @@ class JwtCache:
             pace=self._paces.setdefault((claims.user_id, rate), Pace(rate)) if rate else None,
             key=claims.key,
         )
-
-
-def wall_clock_ms() -> int:
-    """Returns this machine's Unix time."""
-    return time.time_ns() // 1_000_000

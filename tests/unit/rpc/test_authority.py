@@ -12,6 +12,7 @@ from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import keys
+from kvraft.rpc import token_clock
 from kvraft.rpc.authority import Authority, Refused
 from kvraft.rpc.callers import Judgement
 from kvraft.rpc.calls import Call, Calls
@@ -176,3 +177,22 @@ def test_a_stream_goes_on_with_what_its_caller_has_shown_since_over_its_connecti
         await asyncio.wait(tasks)
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("replicated_ms", "wall_ms", "expires"),
+    [(500, 999, False), (500, 1_000, True), (500, 5_500, True), (500, 5_501, False), (1_000, 0, True)],
+)
+def test_a_token_expires_by_replicated_time_or_a_plausible_wall_clock(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch, replicated_ms: int, wall_ms: int, expires: bool
+) -> None:
+    caller: Any = Caller(header="t0ken")
+    node.wall_ms = 500
+    open_call = Call(Calls(), caller.peer())
+    open_call.context = caller
+    asyncio.run(Authority(node).judge(open_call, GET))
+
+    node.wall_ms = replicated_ms
+    monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: wall_ms)
+    assert judged(node, caller) == (Reason.CREDENTIALS_INVALID if expires else "ann")
+    assert open_call.is_lapsed() == expires

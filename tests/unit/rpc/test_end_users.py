@@ -22,7 +22,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users import keys
-from kvraft.rpc import authority, jwks, jwt_cache
+from kvraft.rpc import authority, jwks, token_clock
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.callers import Refused
 from kvraft.rpc.end_users import EndUser
@@ -68,7 +68,7 @@ def signed(key: Any = SECRET, *, algorithm: str = "ES256", headers: Any = None, 
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jwt_cache, "wall_clock_ms", lambda: NOW_S * 1_000)
+    monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: NOW_S * 1_000)
 
 
 @pytest.fixture
@@ -344,3 +344,13 @@ def test_key_sets(found: object, problem: str | None) -> None:
 def test_only_signing_keys_are_stored(more: dict[str, str]) -> None:
     text = json.dumps({"keys": [jwk(RSAAlgorithm.to_jwk(RSA), **more), PUBLIC]})
     assert json.loads(jwks.normalize(text)) == {"keys": [PUBLIC]}
+
+
+@pytest.mark.parametrize(("ahead_s", "expires"), [(1, False), (2, True), (30 * 86_400, False)])
+def test_a_cached_token_expires_by_a_plausible_wall_clock(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch, ahead_s: int, expires: bool
+) -> None:
+    at, token = Authority(node), signed(exp=NOW_S + 2)
+    assert isinstance(judged(node, token, at), EndUser)
+    monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: (NOW_S + ahead_s) * 1_000)
+    assert isinstance(judged(node, token, at), Refused) == expires
