@@ -1,92 +1,126 @@
-"""The limits that callers meet: of users, their devices, contacts, groups and queues, and of single calls.
+"""Fixed limits on data and requests.
 
-Everything that keeps or quotes one of them reads it here. Limits of the data are part of what every node
-applies alike: nodes with different ones would come to different states.
+Data limits are enforced by the state machine, so nodes with different values would diverge.
+`make docs` generates docs/reference/limits.md from the section comments and docstrings below.
 """
 
 from __future__ import annotations
 
 DAY_MS = 24 * 60 * 60 * 1_000
 
+# --- Keys and leases ---
+
+KEY_BYTES_MAX = 480
+"""Maximum key size. With its internal prefix, a key must fit LMDB's limit of 511 bytes."""
+VALUE_BYTES_MAX = 1 << 20
+"""Maximum value size."""
+BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
+"""Maximum size of a range's `start` or `end`. The extra byte allows a bound just after the longest key."""
+DELETE_RANGE_LIMIT_MAX = 10_000
+"""Maximum and default number of keys deleted by one DeleteRange."""
+TXN_OPERATIONS_MAX = 128
+"""Maximum comparisons and operations per transaction, including those of nested transactions."""
+TXN_DEPTH_MAX = 8
+"""Maximum transaction nesting depth, including the outermost. Keeps messages within protobuf's recursion
+limit of 100."""
+STREAM_WATCHES_MAX = 1_000
+"""Maximum watches per stream."""
+NODE_WATCHES_MAX = 100_000
+"""Maximum watched ranges per node."""
+LEASE_TTL_MS_MIN = 1_000
+"""Minimum lease TTL."""
+LEASE_TTL_MS_MAX = 366 * DAY_MS
+"""Maximum lease TTL."""
+
+# --- Requests and batches ---
+
+REQUEST_BYTES_MAX = 4 << 20
+"""Maximum request size."""
+CLIENT_MESSAGE_BYTES_MAX = REQUEST_BYTES_MAX + (64 << 10)
+"""Maximum gRPC message size in either direction. The margin lets a slightly oversized request receive a
+descriptive error."""
+IDEMPOTENCY_KEY_BYTES = range(16, 65)
+"""Allowed size of an idempotency key."""
+PAGE_SIZE_MAX = 1_000
+"""Maximum entries per page."""
+BATCH_OPERATIONS_MAX = 1_000
+"""Maximum operations per BatchWrite."""
+BATCH_COMMANDS_MAX = 1_000
+"""Maximum commands per Pipeline write batch."""
+BATCH_KEYS_MAX = 1_000
+"""Maximum keys per Pipeline read batch."""
+BATCH_CALL_MAX = 128
+"""Maximum calls per BatchCall."""
+LIST_WORK_MAX = 50_000
+"""Work budget of a batch, roughly in rows read or written. Once it is spent, the remaining commands need
+another log entry."""
+LIST_ANSWER_BYTES_MAX = 512 << 10
+"""Stored data that a batch may return before its remaining commands need another log entry. The last command
+executed may add up to 3 MiB."""
 NUMBER_MAX = (1 << 53) - 1
-"""Of every number that a node makes up: JavaScript holds no greater one exactly."""
+"""Maximum value of a server-generated number: JavaScript's largest safe integer."""
+
+# --- Users and groups ---
 
 USER_ID_BYTES_MAX = 64
+"""Maximum size of a user ID."""
 DEVICE_ID_BYTES_MAX = 32
+"""Maximum size of a device ID."""
 GROUP_ID_BYTES_MAX = 64
+"""Maximum size of a group ID."""
 DEVICES_MAX = 6
-"""Devices of a user."""
-PREKEYS_MAX = 100
-"""One-time prekeys of a device, of each algorithm."""
-PREKEY_ALGORITHMS_MAX = 4
-"""Of a device."""
-PREKEYS_TAKEN_MAX = 5
-"""How often a user gets one-time prekeys of a device within an hour."""
+"""Maximum devices per user."""
 CONTACTS_MAX = 10_000
-"""Contacts of a user."""
+"""Maximum contacts per user."""
 BLOCKED_MAX = 10_000
-"""Users whom a user has blocked."""
+"""Maximum users that one user can block."""
 MEMBERS_MAX = 1_000
-"""Members of a group."""
+"""Maximum members per group."""
 GROUPS_MAX = 1_000
-"""Groups of a user."""
-QUEUE_MESSAGES_MAX = 10_000
-"""Messages of a device's queue."""
-QUEUE_BYTES_MAX = 64 << 20
-"""Bytes of a device's queue."""
-REMEMBERED_MS = DAY_MS
-"""How long the id of a sent message is remembered."""
-AHEAD_MS_MAX = 366 * DAY_MS
-"""How far ahead a message may expire or be due."""
-WINDOW_MESSAGES_MAX = 256
-WINDOW_BYTES_MAX = 4 << 20
-"""What a device may be sent before it acknowledges."""
-NACK_DELAY_S_MAX = 3_600
-NACK_REASON_BYTES_MAX = 256
-LEASE_TTL_MS_MIN = 1_000
-LEASE_TTL_MS_MAX = 366 * DAY_MS
-LIST_WORK_MAX = 50_000
-"""Units of work that the commands of one batch may take: see `kvraft.machine.work`."""
-KEY_BYTES_MAX = 480
-"""With the prefix of its space it fits into LMDB's 511."""
-VALUE_BYTES_MAX = 1 << 20
+"""Maximum groups per user."""
+PREKEYS_MAX = 100
+"""Maximum one-time prekeys per device and algorithm."""
+PREKEY_ALGORITHMS_MAX = 4
+"""Maximum prekey algorithms per device."""
+PREKEYS_TAKEN_MAX = 5
+"""Maximum times per hour that one user receives one-time prekeys of a given device."""
+
+# --- Messages ---
+
 PAYLOAD_BYTES_MAX = 64 << 10
-"""Of a message."""
-LIST_ANSWER_BYTES_MAX = 512 << 10
-"""Of what is stored that the commands of one batch may answer before the next one; it may answer 3 MiB by
-itself, and all of it has to fit a message."""
-REQUEST_BYTES_MAX = 4 << 20
-"""Bytes of a request."""
-CLIENT_MESSAGE_BYTES_MAX = REQUEST_BYTES_MAX + (64 << 10)
-"""Of one message that a client sends or is sent. The margin lets a request that is too large be told so."""
-TXN_OPERATIONS_MAX = 128
-"""Comparisons and operations of a transaction, those of nested ones counted with the rest."""
-STREAM_WATCHES_MAX = 1_000
-"""Watches of a stream."""
-NODE_WATCHES_MAX = 100_000
-"""Watched ranges of a node."""
+"""Maximum size of a message payload."""
+QUEUE_MESSAGES_MAX = 10_000
+"""Maximum messages in a device's queue."""
+QUEUE_BYTES_MAX = 64 << 20
+"""Maximum size of a device's queue."""
+REMEMBERED_MS = DAY_MS
+"""Deduplication window for message IDs, and minimum retention of idempotency keys."""
+AHEAD_MS_MAX = 366 * DAY_MS
+"""Maximum time until a message's expiry or scheduled delivery."""
+WINDOW_MESSAGES_MAX = 256
+"""Maximum receive window: messages delivered to a device but not yet acknowledged."""
+WINDOW_BYTES_MAX = 4 << 20
+"""Maximum and default size of the receive window."""
+NACK_DELAY_S_MAX = 3_600
+"""Maximum redelivery delay of a negative acknowledgement."""
+NACK_REASON_BYTES_MAX = 256
+"""Maximum size of the reason in a negative acknowledgement."""
+
+# --- Authentication and RBAC ---
+
 ROLES_MAX = 100
-PRINCIPALS_MAX = 1_000
-TOKENS_MAX = 4
-"""Of a principal: the next one, before the last one ends."""
-ISSUERS_MAX = 10
+"""Maximum roles per cluster."""
 GRANTS_MAX = 100
-"""Of a role."""
+"""Maximum grants per role."""
+PRINCIPALS_MAX = 1_000
+"""Maximum principals per cluster."""
 PRINCIPAL_ROLES_MAX = 20
+"""Maximum roles per principal."""
 NAME_BYTES_MAX = 64
-"""Of a role or principal."""
+"""Maximum size of a role or principal name."""
+TOKENS_MAX = 4
+"""Maximum tokens per principal. Overlapping tokens allow rotation."""
 TOKEN_DAYS_MAX = 366
-BATCH_CALL_MAX = 128
-"""Calls of one BatchCall."""
-BATCH_OPERATIONS_MAX = 1_000
-DELETE_RANGE_LIMIT_MAX = 10_000
-"""Also the default."""
-BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
-"""Of a range's `start` and `end`: the first key after the longest key can be named."""
-BATCH_COMMANDS_MAX = 1_000
-BATCH_KEYS_MAX = 1_000
-IDEMPOTENCY_KEY_BYTES = range(16, 65)
-PAGE_SIZE_MAX = 1_000
-TXN_DEPTH_MAX = 8
-"""Transactions inside each other, the outermost counted. Protobuf reads messages only so deep (100), and
-what is proposed must be readable in every message that will carry it."""
+"""Maximum lifetime of a principal's token."""
+ISSUERS_MAX = 10
+"""Maximum JWT issuers per cluster."""
