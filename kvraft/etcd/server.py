@@ -98,7 +98,7 @@ class EtcdServer:
         loop, stopping = asyncio.get_running_loop(), asyncio.Event()
         signals.on_stop(lambda: loop.call_soon_threadsafe(stopping.set))
         async with self.serving(address, credentials):
-            _log.info("serving etcd's protocol", address=address)
+            _log.info("serving the etcd API", address=address)
             while not stopping.is_set():
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_INTERVAL_S):

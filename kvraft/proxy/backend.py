@@ -73,7 +73,8 @@ class Backend:
         """Returns the metadata that authenticates a call. Raises Unauthenticated."""
         if token and not self._forwards_tokens:
             detail = (
-                "the gateway forwards tokens over encrypted links only: start it with --ca-file or --insecure"
+                "the gateway forwards tokens only over TLS: start it with --ca-file, or allow "
+                "plaintext with --insecure"
             )
             raise Unauthenticated(detail, reason=Reason.CREDENTIALS_INVALID.name)
         try:

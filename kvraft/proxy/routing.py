@@ -129,7 +129,7 @@ class HealthyNode:
                     self._is_reachable = await find_serving(self.failover)
                     self._checked_s, self._checks = clock(), checks + 1
         if not self._is_reachable:
-            raise Unavailable("no node answers", reason=Reason.CONNECT_FAILED.name)
+            raise Unavailable("no node is reachable", reason=Reason.CONNECT_FAILED.name)
         return self.failover.endpoint.address
 
     def forget(self, address: str) -> None:

@@ -1,43 +1,41 @@
-"""The wire for clients: what comes over gRPC is checked, asked of the node, and answered.
+"""The client-facing gRPC API: authenticates and validates requests, and executes them on the node.
 
-    a call -> `gate` lets its operation in, of which `kvraft.api.operations` has a row
-           -> `writes` makes it a command of the log, and the result a response; or its service reads
-           -> whatever fails is a status with a reason (`failures`)
+    call -> `gate` admits the operation, as described in `kvraft.api.operations`
+         -> `writes` proposes a log command and converts its result, or a service reads the state
+         -> `failures` converts any exception to an error with a reason
 
-Most writes come in batches on one stream (`pipeline_service`); what travels inside of something passes the
-same door. `registry` finds for each RPC of the contract what serves it, so that one which is a command of the
-log needs no code here.
+Most writes arrive in batches on one stream (`pipeline_service`). Batched operations pass the same admission
+checks as unary calls. An RPC that maps to a single log command needs no handler of its own (`registry`).
 
-    client_port        everything that clients are served; read this first
-    gate, calls        the door, and what each connection's calls may take
-    context            the interface between handlers and the server
-    meters             what is counted of calls
-    authority, callers           who calls
-    rights, request_fields       what principals may do, by whose data it is
-    end_users, redaction         permissions of end users, and the internals hidden from them
-    jwt_verifier, jwt_cache      authentication of end users
+    client_port              assembles the services; start reading here
+    gate, calls              admission control and per-connection resource limits
+    context                  the interface between handlers and the server
+    meters                   call metrics
+    authority, callers       authentication
+    rights, request_fields   RBAC, based on the owners of the requested data
+    end_users, redaction     permissions of end users, and the internals hidden from them
+    jwt_verifier, jwt_cache  authentication of end users
     jwks, jwks_download, jwks_refresh   issuers' public keys
-    token_clock                  the time used for token expiry
-    logout                       the delay of a revocation's response
-    auditing                     who has operated the cluster
-    registry           from the contract to handlers
-    writes             requests that are one command
-    *_service          what wants code of its own: reads, streams, batches
-    batch_call         unary calls that come together
-    continuation       batches that need more than one log entry
-    rules              what the requests of all services have in common
-    *_requests         requests against their rules, and as commands
-    *_responses        results as responses
-    users              the same for user data
-    renewals           leases that are renewed together
-    log_hash           by which the logs of nodes are compared
-    backups            the whole state as a stream
-    key_pages          pages of a range of keys
-    pages              pages of all other lists
-    page_tokens        how a page says where the next one begins
-    header, freshness, sending, outbox   what answers have in common
-    failures           exceptions as errors
-    connections        how the kernel ends a connection
-
-`forwarded_commands` validates the commands that followers forward to the leader.
+    token_clock              the time used for token expiry
+    logout                   the delay of a revocation's response
+    auditing                 audit records of administrative calls
+    registry                 maps RPCs to handlers
+    writes                   requests that map to one log command
+    *_service                handlers for reads, streams and batches
+    batch_call               independent unary calls sent in one request
+    continuation             batches that need more than one log entry
+    rules                    validation shared by all services
+    *_requests               request validation and conversion to commands
+    *_responses              conversion of results to responses
+    forwarded_commands       validation of commands that followers forward to the leader
+    users                    the user data services
+    renewals                 batching of lease renewals
+    log_hash                 hashes for comparing logs between nodes
+    backups                  streaming of backups
+    key_pages, pages         pagination of key ranges and of other lists
+    page_tokens              encoding of page tokens
+    header, freshness        response headers and read consistency
+    sending, outbox          stream writes and backpressure
+    failures                 conversion of exceptions to errors
+    connections              closing of client connections at the socket level
 """

@@ -32,4 +32,4 @@ class Auditor:
         try:
             await self._node.write(command.SerializeToString(), grows_state=False)
         except RequestError as error:
-            _log.warning("not audited", asked=subject, reason=error.reason.name)
+            _log.warning("audit record not written", asked=subject, reason=error.reason.name)

@@ -124,7 +124,7 @@ class Calls:
             held_bytes = self.answer_bytes.held_by(connection)
             if held_bytes >= IDLE_BYTES_MAX:
                 _log.warning(
-                    "a connection that takes no answers is ended", client=connection, bytes=held_bytes
+                    "closing a connection that is not reading responses", client=connection, bytes=held_bytes
                 )
                 self._end_connection(connection)
         self._timer = (
@@ -270,4 +270,4 @@ class Call:
 CALL: ContextVar[Call] = ContextVar("call")
 """That of the running task."""
 
-_WHAT_WAITS = "bytes of answers that wait to be taken"
+_WHAT_WAITS = "bytes of unread responses"

@@ -37,7 +37,7 @@ class ClientServicer:
         self, request: client_pb2.UnregisterClientRequest, _context: Context
     ) -> client_pb2.UnregisterClientResponse:
         if not request.client_id:
-            raise invalid("client_id", "is 0, which no client has")
+            raise invalid("client_id", "must not be 0")
         command = command_pb2.Command(unregister_client={"client_id": request.client_id})
         answer = await self._node.write(command.SerializeToString(), grows_state=False)
         return client_pb2.UnregisterClientResponse(header=self._headers.at(answer.revision))

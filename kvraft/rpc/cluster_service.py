@@ -156,11 +156,11 @@ class ClusterServicer:
         members = await self._node.change_members(request)
         target = NodeId(request.member_id)
         if target and target not in members.voters:
-            raise RequestError.of(Reason.NODE_NOT_FOUND, f"node {target} is no member that votes")
+            raise RequestError.of(Reason.NODE_NOT_FOUND, f"node {target} is not a voting member")
         deadline_s = time.monotonic() + TRANSFER_S
         while self._node.leader_id is None or self._node.leader_id == before != target:
             if time.monotonic() > deadline_s:
-                raise RequestError.of(Reason.NODE_BEHIND, "no other node took over in time")
+                raise RequestError.of(Reason.NODE_BEHIND, "the leadership transfer timed out")
             await asyncio.sleep(TRANSFER_LOOK_S)
         return cluster_pb2.TransferLeadershipResponse(header=self._header())
 

@@ -19,5 +19,5 @@ def request_error_of(
         return error
     if isinstance(error, StorageError):
         on_storage_error(error)
-        return RequestError.of(Reason.INTERNAL, "the disk of this node failed, and the node stops")
+        return RequestError.of(Reason.INTERNAL, "the node is shutting down after a disk failure")
     return unexpected(error, operation)

@@ -52,16 +52,18 @@ def check_commands(commands: Sequence[bytes], term: Term) -> None:
         if command.client_id:
             _check_number(command)
         if (key := command.idempotency_key) and (command.client_id or len(key) not in IDEMPOTENCY_KEY_BYTES):
-            raise invalid("command", f"has a key of {len(key)} bytes")
+            raise invalid("command", f"has an invalid idempotency key of {len(key)} bytes")
         if command.HasField("renew_leases") and (command.client_id or key):
-            raise invalid("renew_leases", "has a number, and is never answered again")
+            raise invalid("renew_leases", "must not have a request ID")
         _check(command, term, is_inner=False)
 
 
 def _check_number(command: command_pb2.Command) -> None:
     if not command.sequence or command.first_unacknowledged > command.sequence:
         raise invalid(
-            "command", f"has number {command.sequence}, first unacknowledged {command.first_unacknowledged}"
+            "command",
+            f"has an invalid request ID: sequence {command.sequence}, first unacknowledged "
+            f"{command.first_unacknowledged}",
         )
 
 
@@ -96,7 +98,7 @@ def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
         case "register_client" | "unregister_client" if not is_inner:
             pass
         case _:
-            raise invalid("command", f"is of kind {kind}, which this leader does not take from others")
+            raise invalid("command", f"has type {kind}, which cannot be forwarded to this leader")
 
 
 def _check_put(put: command_pb2.PutCommand) -> None:
@@ -109,18 +111,20 @@ def _check_put(put: command_pb2.PutCommand) -> None:
 
 def _check_value(value: bytes) -> None:
     if len(value) > VALUE_BYTES_MAX:
-        raise invalid("value", f"has {len(value):,} bytes; a value has at most {VALUE_BYTES_MAX:,}")
+        raise invalid("value", f"has {len(value):,} bytes; at most {VALUE_BYTES_MAX:,} are allowed")
 
 
 def _check_bounds(start: bytes, end: bytes) -> None:
     if len(start) > BOUND_BYTES_MAX or len(end) > BOUND_BYTES_MAX or (end and start >= end):
-        raise invalid("range", f"goes from {len(start)} bytes to {len(end)}, and can hold no key")
+        raise invalid(
+            "range", f"is empty or has an oversized bound (start: {len(start)} bytes, end: {len(end)} bytes)"
+        )
 
 
 def _check_delete_range(delete: command_pb2.DeleteRangeCommand) -> None:
     _check_bounds(delete.start, delete.end)
     if not 0 < delete.limit <= DELETE_RANGE_LIMIT_MAX:
-        raise invalid("limit", f"is {delete.limit}")
+        raise invalid("limit", f"is {delete.limit}, which is out of range")
 
 
 def _check_batch(batch: command_pb2.BatchWriteCommand) -> None:
@@ -129,9 +133,9 @@ def _check_batch(batch: command_pb2.BatchWriteCommand) -> None:
     if not 0 < count <= BATCH_OPERATIONS_MAX or len(batch.values) != count:
         raise invalid("batch_write", f"has {count} keys and {len(batch.values)} values")
     if deletes != sorted(set(deletes)) or (deletes and deletes[-1] >= count):
-        raise invalid("batch_write.deletes", "are not ascending places of operations")
+        raise invalid("batch_write.deletes", "must be operation indexes in ascending order")
     if lease_ids and len(lease_ids) != count:
-        raise invalid("batch_write.lease_ids", f"are {len(lease_ids)}, of {count} operations")
+        raise invalid("batch_write.lease_ids", f"has {len(lease_ids)} entries for {count} operations")
     for key, value in zip(batch.keys, batch.values, strict=True):
         check_key("batch_write.keys", key)
         _check_value(value)
@@ -139,10 +143,10 @@ def _check_batch(batch: command_pb2.BatchWriteCommand) -> None:
 
 def _check_list(commands: command_pb2.CommandList, term: Term) -> None:
     if not 0 < len(commands.commands) <= BATCH_COMMANDS_MAX:
-        raise invalid("list", f"holds {len(commands.commands)} commands")
+        raise invalid("list", f"has {len(commands.commands)} commands, which is out of range")
     for each in commands.commands:
         if each.client_id:
-            raise invalid("list", "holds a command with a number of its own")
+            raise invalid("list", "contains a command with its own request ID")
         if each.WhichOneof("command") == "put":  # as nearly all are
             _check_put(each.put)
         else:
@@ -153,7 +157,9 @@ def _check_txn(txn: command_pb2.TxnCommand, *, depth: int, counted: int) -> int:
     """Returns how many comparisons and operations were counted."""
     counted += len(txn.compares) + len(txn.success) + len(txn.failure)
     if depth > TXN_DEPTH_MAX or counted > TXN_OPERATIONS_MAX:
-        raise invalid("txn", f"has more than {counted} parts, {depth} inside each other")
+        raise invalid(
+            "txn", f"is too large or too deep: {counted} comparisons and operations at depth {depth}"
+        )
     for compare in txn.compares:
         _check_compare(compare)
     for branch in (txn.success, txn.failure):
@@ -165,7 +171,9 @@ def _check_txn(txn: command_pb2.TxnCommand, *, depth: int, counted: int) -> int:
 def _check_compare(compare: command_pb2.TxnCommand.Compare) -> None:
     operand = compare.WhichOneof("operand")
     if operand is None or compare.relation not in _RELATIONS or (operand == "exists" and compare.is_range):
-        raise invalid("txn.compares", f"hold relation {compare.relation} to {operand}")
+        raise invalid(
+            "txn.compares", f"has an invalid comparison: relation {compare.relation}, operand {operand}"
+        )
     if compare.is_range:
         _check_bounds(compare.start, compare.end)
     else:
@@ -186,20 +194,22 @@ def _check_operation(operation: command_pb2.TxnCommand.Operation, depth: int, co
         case "range":
             _check_bounds(operation.range.start, operation.range.end)
             if not 0 < operation.range.limit <= PAGE_SIZE_MAX:
-                raise invalid("txn", f"reads a range with limit {operation.range.limit}")
+                raise invalid("txn", f"has a range read with invalid limit {operation.range.limit}")
         case "txn":
             return _check_txn(operation.txn, depth=depth + 1, counted=counted)
         case kind:
-            raise invalid("txn", f"holds an operation of kind {kind}")
+            raise invalid("txn", f"contains an operation of unsupported type {kind}")
     return counted
 
 
 def _check_ttl(ttl_ms: int) -> None:
     if not LEASE_TTL_MS_MIN <= ttl_ms <= LEASE_TTL_MS_MAX:
-        raise invalid("ttl_ms", f"is {ttl_ms:,}")
+        raise invalid("ttl_ms", f"is {ttl_ms:,}, which is out of range")
 
 
 def _check_expire(expire: command_pb2.ExpireCommand, term: Term) -> None:
     """Checks the command of a leader that is one no longer, and which does nothing any more."""
     if expire.term >= term or max(len(expire.lease_ids), len(expire.client_ids)) > CANDIDATES_MAX:
-        raise invalid("expire", f"is of term {expire.term}, and only the leader of term {term} ends things")
+        raise invalid(
+            "expire", f"must be from a term before {term} (found {expire.term}) and within the size limit"
+        )

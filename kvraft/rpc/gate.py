@@ -82,7 +82,9 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
     if call.judgement is not None and call.judgement.pace is not None and operation.is_limited:
         call.judgement.pace.take(count)
     if operation.access == operation_pb2.ACCESS_NODE:
-        raise RequestError(Reason.INVALID_ARGUMENT, "is not a command of clients", field="")
+        raise RequestError(
+            Reason.INVALID_ARGUMENT, "is an internal command that clients cannot send", field=""
+        )
 
 
 def admit_part(part: Message) -> None:
@@ -164,7 +166,7 @@ class Gate(grpc.GenericRpcHandler):
         """Full names of the services, in the order in which they were added."""
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
         self._unknown = self._refusing(RequestError.of(Reason.UNIMPLEMENTED))
-        what = f"the call has too many headers; at most {HEADERS_MAX} are taken"
+        what = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
         self._overladen = self._refusing(RequestError(Reason.INVALID_ARGUMENT, what))
         server.add_generic_rpc_handlers((self,))
 
@@ -404,7 +406,7 @@ async def _answer(answering: Any, context: Context) -> None:
 async def _read_one(context: Context) -> bytes:
     raw = await context.read()
     if not isinstance(raw, bytes):
-        raise RequestError(Reason.INVALID_ARGUMENT, "the call has no message; nothing was applied")
+        raise RequestError(Reason.INVALID_ARGUMENT, "the call has no request message; nothing was applied")
     return raw
 
 
@@ -417,7 +419,7 @@ def _decoder(name: str, decode: Decode | None) -> Decode:
         try:
             return decode(raw)
         except DecodeError:
-            what = f"{len(raw):,} bytes were sent that are no request of {name}; nothing of it was applied"
+            what = f"cannot decode {len(raw):,} bytes as a request for {name}; it was not applied"
             raise RequestError(Reason.INVALID_ARGUMENT, what) from None
 
     return decoded

@@ -41,16 +41,16 @@ def normalize(jwks: str) -> str:
     try:
         found = json.loads(jwks)["keys"]
     except (ValueError, TypeError, KeyError, RecursionError):
-        raise ValueError('is no JSON Web Key Set: {"keys": [...]}') from None
+        raise ValueError('is not a JSON Web Key Set: {"keys": [...]}') from None
     if not isinstance(found, list) or not found:
         raise ValueError(f"must have 1 to {KEYS_MAX} keys")
     if any(isinstance(key, dict) and ("d" in key or "k" in key) for key in found):
-        raise ValueError("has a private key: keep it where tokens are signed, and give the public one")
+        raise ValueError("has a private key; provide only public keys")
     usable = [key for key in found if _problem_of(key) is None]
     if not usable:
         raise ValueError(f"has no usable signing key; the first is {_problem_of(found[0])}")
     if len(usable) > KEYS_MAX:
-        raise ValueError(f"must have 1 to {KEYS_MAX} keys for signing")
+        raise ValueError(f"must have 1 to {KEYS_MAX} signing keys")
     if len({key["kid"] for key in usable}) < len(usable):
         raise ValueError("has two keys with the same kid")
     if len(usable) < len(found) or len(jwks.encode()) > STORED_BYTES_MAX:
@@ -69,9 +69,9 @@ def _problem_of(key: Any) -> str | None:
     try:
         read = jwt.PyJWK(key)
     except (jwt.PyJWTError, ValueError, TypeError, KeyError, NotImplementedError):
-        return "a key that cannot be read"
+        return "a key that cannot be parsed"
     if read.algorithm_name not in ALGORITHMS:
-        return f"a key that is for none of {', '.join(ALGORITHMS)}"
+        return f"a key that supports none of {', '.join(ALGORITHMS)}"
     if read.algorithm_name == "RS256" and read.key.key_size < RSA_BITS_MIN:
         return f"an RSA key of less than {RSA_BITS_MIN} bits"
     return None

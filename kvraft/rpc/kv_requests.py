@@ -61,7 +61,7 @@ def delete_range_command(request: kv_pb2.DeleteRangeRequest) -> Write:
     start, end = check_range(request.range)
     limit = request.limit or DELETE_RANGE_LIMIT_MAX
     if limit > DELETE_RANGE_LIMIT_MAX:
-        raise invalid("limit", f"is {limit:,}; at most {DELETE_RANGE_LIMIT_MAX:,} keys are deleted at once")
+        raise invalid("limit", f"is {limit:,}; the maximum is {DELETE_RANGE_LIMIT_MAX:,} keys per request")
     command = command_pb2.Command(delete_range={"start": start, "end": end, "limit": limit})
     return numbered(command, request, request.request_id)
 
@@ -77,7 +77,7 @@ def compare_and_set_command(request: kv_pb2.CompareAndSetRequest) -> Write:
     elif not request.delete:
         raise invalid("delete", "is false; set it to true to delete the key, or set `value`")
     elif request.lease_id:
-        raise invalid("lease_id", "is set, but a deleted key has no lease")
+        raise invalid("lease_id", "must not be set together with `delete`")
     command = command_pb2.Command(
         compare_and_set={
             "key": request.key,
@@ -138,12 +138,12 @@ def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
 def check_key(field: str, key: bytes) -> None:
     """Raises unless `key` can be a key."""
     if not 0 < len(key) <= KEY_BYTES_MAX:
-        raise invalid(field, f"has {len(key):,} bytes; a key has 1 to {KEY_BYTES_MAX}")
+        raise invalid(field, f"has {len(key):,} bytes; 1 to {KEY_BYTES_MAX} are allowed")
 
 
 def _check_value(field: str, value: bytes) -> None:
     if len(value) > VALUE_BYTES_MAX:
-        raise invalid(field, f"has {len(value):,} bytes; a value has at most {VALUE_BYTES_MAX:,}")
+        raise invalid(field, f"has {len(value):,} bytes; at most {VALUE_BYTES_MAX:,} are allowed")
 
 
 def check_range(key_range: kv_pb2.KeyRange) -> Bounds:
@@ -159,5 +159,5 @@ def check_range(key_range: kv_pb2.KeyRange) -> Bounds:
         if len(bound) > BOUND_BYTES_MAX:
             raise invalid(field, f"has {len(bound):,} bytes; at most {BOUND_BYTES_MAX} are allowed")
     if end and start >= end:
-        raise invalid("range.end", "is not after `start`, so the range can hold no key")
+        raise invalid("range.end", "must be greater than `start`")
     return Bounds(start, end)

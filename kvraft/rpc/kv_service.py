@@ -74,7 +74,7 @@ class KvServicer:
 
     async def _count(self, query: Query, request: kv_pb2.RangeRequest) -> kv_pb2.RangeResponse:
         if request.page_token:
-            raise rules.invalid("page_token", "is set, but a count has no pages")
+            raise rules.invalid("page_token", "must not be set together with `count_only`")
         await until_fresh(self._node, request.consistency, request.min_revision)
         revision = self._node.revision
         count = 0

@@ -24,7 +24,7 @@ def grant_command(request: lease_pb2.GrantLeaseRequest) -> Write:
     if not LEASE_TTL_MS_MIN <= ttl_ms <= LEASE_TTL_MS_MAX:
         raise invalid(
             "ttl_ms",
-            f"is {ttl_ms:,}; a lease lives {LEASE_TTL_MS_MIN:,} to {LEASE_TTL_MS_MAX:,} ms (366 days)",
+            f"is {ttl_ms:,}; the TTL must be {LEASE_TTL_MS_MIN:,} to {LEASE_TTL_MS_MAX:,} ms (366 days)",
         )
     command = command_pb2.Command(grant_lease={"ttl_ms": ttl_ms, "lease_id": request.lease_id})
     return numbered(command, request, request.request_id)
@@ -47,7 +47,7 @@ def check_renewals(lease_ids: Sequence[int], most: int = RENEWALS_MAX) -> None:
 def check_lease_id(field: str, lease_id: int) -> None:
     """Raises RequestError unless it can be a lease's."""
     if not lease_id:
-        raise invalid(field, "is 0, which no lease has")
+        raise invalid(field, "must not be 0")
 
 
 def page_of(request: lease_pb2.ListLeasesRequest) -> tuple[Page, int]:

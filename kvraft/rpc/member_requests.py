@@ -19,7 +19,7 @@ def check_add(request: cluster_pb2.AddMemberRequest) -> None:
     _check_address("client_address", request.client_address)
     _check_address("peer_address", request.peer_address)
     if request.client_address == request.peer_address:
-        raise invalid("peer_address", "is also client_address; use two ports")
+        raise invalid("peer_address", "must differ from client_address")
     _check_labels(request.labels)
 
 
@@ -31,33 +31,33 @@ def check_update(request: cluster_pb2.UpdateMemberRequest) -> None:
         if address:
             _check_address(field, address)
     if request.labels and not request.set_labels:
-        raise invalid("set_labels", "is not set, and there are labels")
+        raise invalid("set_labels", "must be true when `labels` is set")
     _check_labels(request.labels)
 
 
 def check_member_id(member_id: int) -> None:
     """Of a request that names a member."""
     if not member_id:
-        raise invalid("member_id", "is 0, which no member has")
+        raise invalid("member_id", "must not be 0")
 
 
 def _check_address(field: str, address: str) -> None:
     try:
         parse_address(address)
     except ValueError as error:
-        raise invalid(field, f"is wrong: {error}") from None
+        raise invalid(field, f"is invalid: {error}") from None
 
 
 def _check_labels(labels: Mapping[str, str]) -> None:
     if len(labels) > LABELS_MAX:
-        raise invalid("labels", f"are {len(labels)}; at most {LABELS_MAX} are allowed")
+        raise invalid("labels", f"has {len(labels)} entries; at most {LABELS_MAX} are allowed")
     for text in (*labels, *labels.values()):
         if not (text.isprintable() and 1 <= len(text.encode()) <= LABEL_BYTES_MAX):
             raise invalid(
                 "labels",
-                f"have {text[:LABEL_BYTES_MAX]!r}; names and values are 1 to "
-                f"{LABEL_BYTES_MAX} bytes that can be seen",
+                f"contains {text[:LABEL_BYTES_MAX]!r}; names and values must be 1 to "
+                f"{LABEL_BYTES_MAX} bytes of printable text",
             )
     priority = labels.get(succession.LABEL, "0")
     if not (priority.isascii() and priority.isdecimal()):
-        raise invalid("labels", f"have priority {priority!r}, which is to be a whole number from 0 on")
+        raise invalid("labels", f"has priority {priority!r}; it must be a non-negative integer")

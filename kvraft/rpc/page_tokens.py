@@ -54,4 +54,4 @@ def decode(query: bytes, page_token: str) -> PageStart:
 
 def unknown_token() -> RequestError:
     """Returns the refusal of a token that no node gave."""
-    return invalid("page_token", "is not a token this node gave; send `next_page_token` unchanged, or none")
+    return invalid("page_token", "is invalid; pass `next_page_token` unchanged, or omit it")

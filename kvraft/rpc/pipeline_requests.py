@@ -102,7 +102,8 @@ def _add(
 
 def _refuse_number(position: int, kind: str) -> None:
     raise invalid(
-        f"writes.commands[{position}].{kind}.request_id", "is set; inside a batch the batch has the number"
+        f"writes.commands[{position}].{kind}.request_id",
+        "must not be set inside a batch; set it on the batch",
     )
 
 

@@ -39,5 +39,5 @@ def _handler(method: MethodDescriptor, room: object, writes: Writes) -> grpc.Rpc
     request = message_factory.GetMessageClass(method.input_type)
     behavior = getattr(room, method.name, writes if request in TRANSLATIONS else None)
     if behavior is None:
-        raise NotServedError(f"{method.full_name} is no command of the log, and {room} does not serve it")
+        raise NotServedError(f"{method.full_name} has no log command and no handler in {room}")
     return method_handler(method, behavior)

@@ -121,7 +121,7 @@ class Rights:
             case "resource" if access in self._resources:
                 return wanted.resource in self._resources[access]
             case _:
-                raise invalid("can", "is nothing that can be granted")
+                raise invalid("can", "is not a grantable resource")
 
     def _may_use(self, access: operation_pb2.Access, resource: operation_pb2.Resource) -> bool:
         if resource in (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM):
@@ -171,7 +171,7 @@ class Rights:
 
     def _forbidden(self, access: operation_pb2.Access, what: str) -> RequestError:
         return RequestError.of(
-            Reason.FORBIDDEN, f"no role of {self.principal!r} lets it {_ACCESS_WORDS[access]} {what}"
+            Reason.FORBIDDEN, f"{self.principal!r} has no permission to {_ACCESS_WORDS[access]} {what}"
         )
 
 
@@ -191,6 +191,6 @@ def _merged(grants: Iterable[auth_pb2.Grant]) -> tuple[Bounds, ...]:
 def _words(resource: operation_pb2.Resource) -> str:
     return {
         operation_pb2.RESOURCE_CLUSTER: "the cluster",
-        operation_pb2.RESOURCE_AUTH: "rights",
-        operation_pb2.RESOURCE_ALL_DATA: "everything that is stored",
+        operation_pb2.RESOURCE_AUTH: "auth settings",
+        operation_pb2.RESOURCE_ALL_DATA: "all stored data",
     }[resource]

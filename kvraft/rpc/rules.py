@@ -50,17 +50,17 @@ def number(command: command_pb2.Command, request_id: common_pb2.RequestId) -> No
     """Makes the command that of a registered client, or of a key, if the request has a number or a key."""
     if key := request_id.idempotency_key:
         if request_id.client_id:
-            raise invalid("request_id.idempotency_key", "is set, and `client_id` is: use one of them")
+            raise invalid("request_id.idempotency_key", "must not be set together with `client_id`")
         if len(key) not in IDEMPOTENCY_KEY_BYTES:
             raise invalid("request_id.idempotency_key", f"has {len(key)} bytes; 16 to 64 are allowed")
         command.idempotency_key = key
         return
     if not request_id.client_id:
         if request_id.sequence or request_id.first_unacknowledged:
-            raise invalid("request_id.client_id", "is not set, but another field of `request_id` is")
+            raise invalid("request_id.client_id", "is required when another field of `request_id` is set")
         return
     if not request_id.sequence:
-        raise invalid("request_id.sequence", "is 0; numbers begin at 1")
+        raise invalid("request_id.sequence", "is 0; sequence numbers start at 1")
     if request_id.first_unacknowledged > request_id.sequence:
         raise invalid("request_id.first_unacknowledged", "is greater than `sequence`")
     command.client_id = request_id.client_id
@@ -87,7 +87,7 @@ def check_count(field: str, parts: Sized, most: int, *, least: int = 1) -> int:
 def check_most(field: str, value: int, most: int) -> None:
     """Raises RequestError if a number is too large."""
     if value > most:
-        raise invalid(field, f"is {value:,}; at most {most:,} are allowed")
+        raise invalid(field, f"is {value:,}; the maximum is {most:,}")
 
 
 def check_request_size(field: str, request: Message) -> None:
@@ -95,20 +95,20 @@ def check_request_size(field: str, request: Message) -> None:
     size_bytes = request.ByteSize()
     if size_bytes > REQUEST_BYTES_MAX:
         raise invalid(
-            field, f"and the rest make {size_bytes:,} bytes; at most {REQUEST_BYTES_MAX:,} are allowed"
+            field, f"brings the request to {size_bytes:,} bytes; at most {REQUEST_BYTES_MAX:,} are allowed"
         )
 
 
 def check_page_size(page_size: int, default: int = PAGE_SIZE_DEFAULT) -> int:
     """Returns how many a page is to hold. Raises RequestError."""
     if page_size > PAGE_SIZE_MAX:
-        raise invalid("page_size", f"is {page_size:,}; at most {PAGE_SIZE_MAX:,} fit a page")
+        raise invalid("page_size", f"is {page_size:,}; the maximum is {PAGE_SIZE_MAX:,}")
     return page_size or default
 
 
 def check_consistency(consistency: int, min_revision: int) -> None:
     """Raises unless the two name a way to read."""
     if consistency not in common_pb2.Consistency.values():
-        raise invalid("consistency", f"is {consistency}, which this node does not know")
+        raise invalid("consistency", f"has unknown value {consistency}")
     if min_revision and consistency != common_pb2.CONSISTENCY_AT_LEAST:
-        raise invalid("min_revision", "is set, but only CONSISTENCY_AT_LEAST waits for a revision")
+        raise invalid("min_revision", "requires CONSISTENCY_AT_LEAST")

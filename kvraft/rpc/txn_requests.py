@@ -80,7 +80,7 @@ class _Conversion:
         self._operations += 1
         if self._operations > TXN_OPERATIONS_MAX:
             raise invalid(
-                "", f"is one too many: a transaction has at most {TXN_OPERATIONS_MAX} compares and operations"
+                "", f"exceeds the limit of {TXN_OPERATIONS_MAX} comparisons and operations per transaction"
             )
 
     def _operation(
@@ -102,7 +102,7 @@ class _Conversion:
                     _refuse_number(operation.txn)
                     if depth == TXN_DEPTH_MAX:
                         raise invalid(
-                            "", f"is too deep: at most {TXN_DEPTH_MAX} transactions are inside each other"
+                            "", f"exceeds the maximum nesting depth of {TXN_DEPTH_MAX} transactions"
                         )
                     self.transaction(operation.txn, added.txn, depth=depth + 1)
                 case _:
@@ -121,17 +121,17 @@ def _fill_compare(compare: kv_pb2.Compare, added: command_pb2.TxnCommand.Compare
     if target is None:
         raise invalid("target", "is not set; set either `key` or `range`")
     if operand is None:
-        raise invalid("operand", "is not set; say with what to compare, such as `version`")
+        raise invalid("operand", "is not set; set the field to compare, such as `version`")
     if compare.relation not in _RELATIONS:
-        raise invalid("relation", f"is {compare.relation}, which this node does not know")
+        raise invalid("relation", f"has unknown value {compare.relation}")
     relation = compare.relation or kv_pb2.Compare.RELATION_EQUAL
     if operand == "exists":
         if target == "range":
-            raise invalid("exists", "is set with `range`; only of one key it can be asked whether it exists")
+            raise invalid("exists", "requires `key` and cannot be used with `range`")
         if relation not in _OF_EXISTENCE:
-            raise invalid("relation", "says that something exists more or less; use EQUAL or NOT_EQUAL")
+            raise invalid("relation", "must be EQUAL or NOT_EQUAL when comparing `exists`")
     if operand == "value" and len(compare.value) > VALUE_BYTES_MAX:
-        raise invalid("value", f"has {len(compare.value):,} bytes; a value has at most {VALUE_BYTES_MAX:,}")
+        raise invalid("value", f"has {len(compare.value):,} bytes; at most {VALUE_BYTES_MAX:,} are allowed")
     if target == "key":
         kv_requests.check_key("key", compare.key)
         added.start = compare.key
@@ -151,7 +151,7 @@ def _fill_get(request: kv_pb2.GetRequest, added: command_pb2.TxnCommand.Get) -> 
 def _fill_range(request: kv_pb2.RangeRequest, added: command_pb2.TxnCommand.Range) -> None:
     _refuse_consistency(request)
     if request.page_token:
-        raise invalid("page_token", "is set; inside a transaction a range has no pages")
+        raise invalid("page_token", "must not be set inside a transaction")
     added.start, added.end = kv_requests.check_range(request.range)
     limit = rules.check_page_size(request.page_size)
     added.limit = PAGE_SIZE_MAX if request.count_only and not request.page_size else limit
@@ -164,10 +164,10 @@ def _refuse_number(
     request: kv_pb2.PutRequest | kv_pb2.DeleteRequest | kv_pb2.DeleteRangeRequest | kv_pb2.TxnRequest,
 ) -> None:
     if request.HasField("request_id"):
-        raise invalid("request_id", "is set; inside a transaction the outermost one has the number")
+        raise invalid("request_id", "may be set only on the outermost transaction")
 
 
 def _refuse_consistency(request: kv_pb2.GetRequest | kv_pb2.RangeRequest) -> None:
     for field in ("consistency", "min_revision"):
         if getattr(request, field):
-            raise invalid(field, "is set; a transaction reads the newest state, which it changes")
+            raise invalid(field, "must not be set inside a transaction, which always reads the latest state")

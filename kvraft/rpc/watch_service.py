@@ -87,8 +87,8 @@ class WatchService:
             self._reader_timeout_s,
             stream.end,
             Reason.SLOW_CONSUMER,
-            f"the stream took nothing for {self._reader_timeout_s:.0f} s; watch again from "
-            "`resume_revision`, and take the events as they come",
+            f"the client did not read the stream for {self._reader_timeout_s:.0f} s; restart "
+            "the watch from `resume_revision` and read events promptly",
         )
         try:
             await send(context, response, 2 * self._reader_timeout_s)
@@ -147,7 +147,7 @@ def _create(stream: WatchStream, create: kv_pb2.WatchCreate) -> None:
     try:
         bounds = check_range(create.range)
         if not excluded <= {kv_pb2.EVENT_KIND_PUT, kv_pb2.EVENT_KIND_DELETE}:
-            raise invalid("exclude", "holds a kind of event that this node does not know")
+            raise invalid("exclude", "contains an unknown event type")
     except RequestError as error:
         stream.refuse(create.watch_id, Reason.INVALID_ARGUMENT, str(error))
         return

@@ -1,6 +1,6 @@
-"""What everything that serves gRPC has in common: both ports of a node, the gateway, etcd's protocol.
+"""Code shared by the gRPC servers: a node's client and peer ports, the gateway and the etcd proxy.
 
-servers   options of gRPC's servers, and where they listen
-status    errors as statuses
-pace      how much a caller may ask for
+servers   server options, listeners and method handlers
+status    conversion of errors to gRPC statuses
+pace      per-caller rate limiting
 """

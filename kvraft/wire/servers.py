@@ -96,7 +96,7 @@ def listen_locally(server: grpc.aio.Server, path: Path) -> None:
     try:
         server.add_insecure_port(f"{LOCAL}{path}")
     except RuntimeError as error:
-        raise AddressError(f"the local socket {path} cannot be made: {error}") from error
+        raise AddressError(f"cannot create the local socket {path}: {error}") from error
     finally:
         os.umask(before)
 
@@ -111,6 +111,5 @@ def listen(server: grpc.aio.Server, address: str, whose: str, credentials: PortC
             server.add_secure_port(address, credentials.credentials)
     except RuntimeError as error:
         raise AddressError(
-            f"the {whose} address {address} cannot be listened at: another process has it, or it is "
-            "not an address of this machine"
+            f"cannot listen on the {whose} address {address}: it is already in use or is not a local address"
         ) from error

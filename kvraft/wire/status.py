@@ -36,9 +36,7 @@ def unexpected(error: Exception, operation: str) -> RequestError:
     """Logs a bug that an operation met, and returns what its caller may know of it."""
     frames = [f"{f.filename}:{f.lineno} {f.name}" for f in traceback.extract_tb(error.__traceback__)]
     _log.error("request failed unexpectedly", method=operation, error=type(error).__name__, frames=frames)
-    return RequestError.of(
-        Reason.INTERNAL, "an unexpected error; the log of the server that answered says more"
-    )
+    return RequestError.of(Reason.INTERNAL, "unexpected error; see the server log for details")
 
 
 def to_status(error: RequestError) -> grpc.Status:

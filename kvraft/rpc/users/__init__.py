@@ -1,18 +1,18 @@
-"""The services of user data: sessions, contacts, groups, messages, and users as a whole.
+"""The user data services: sessions, contacts, groups, messages, prekeys and user administration.
 
-    request -> `*_requests`, or `field_rules` alone, check it against its proto
-            -> `user_requests` makes it a command of the log
-            -> the response of the machine gets its header in `kvraft.rpc.writes`
+    request -> `*_requests` or `field_rules` validates it
+            -> `user_requests` converts it to a log command
+            -> `kvraft.rpc.writes` adds the header to the state machine's response
 
-Reads look at the state of the node, as fresh as they were asked to be.
+Reads use the node's local state at the requested consistency level.
 
-    *_service                          the RPCs that need code of their own
-    *_requests, checks, edit_checks    the rules of requests
-    stored_ids                         existing IDs that would be refused as new ones
-    message_responses                  what senders are told, and how queues are shown
-    queue_pages                        lists of queues and dead letters
-    receive_service, pulling           messages for devices: streamed, or asked for
+    *_service                          RPCs that need their own handler
+    *_requests, checks, edit_checks    request validation
+    stored_ids                         existing IDs that would be rejected as new ones
+    message_responses                  send results and queue descriptions
+    queue_pages                        pagination of queues and dead letters
+    receive_service, pulling           message delivery by stream or by pull
     ephemeral                          messages that are never stored
-    session_watch                      what happens to sessions
-    export                             a user as lines of JSON
+    session_watch                      streams of session events
+    export                             export of a user's data as JSON Lines
 """

@@ -67,7 +67,7 @@ class AdminServicer(UserService):
         self, request: admin_pb2.GetErasureRequest, _context: Context
     ) -> admin_pb2.GetErasureResponse:
         if not request.erasure_id:
-            raise invalid("erasure_id", "is 0, which names no erasure: there was nothing to erase")
+            raise invalid("erasure_id", "must not be 0; an ID of 0 means that there was nothing to erase")
         progress = self._node.erasure(request.erasure_id)
         response = admin_pb2.GetErasureResponse(
             header=self._header(),

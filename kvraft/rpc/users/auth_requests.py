@@ -33,7 +33,7 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
     role = request.role
     _check_name("role.name", role.name)
     if role.name in BUILT_IN:
-        raise invalid("role.name", f"is {role.name}, which is there by itself; choose another")
+        raise invalid("role.name", f"is {role.name}, a built-in role; choose another name")
     check_count("role.grants", role.grants, GRANTS_MAX)
     for position, grant in enumerate(role.grants):
         try:
@@ -46,7 +46,7 @@ def check_update_principal(request: auth_pb2.UpdatePrincipalRequest) -> None:
     """Checks an UpdatePrincipal."""
     _check_name("principal.name", request.principal.name)
     if request.principal.name.startswith(END_USER):
-        raise invalid("principal.name", f"begins with {END_USER}, as the names of end users do")
+        raise invalid("principal.name", f"must not start with {END_USER}, which is reserved for end users")
     check_count("principal.roles", request.principal.roles, PRINCIPAL_ROLES_MAX, least=0)
     check_different("principal.roles", request.principal.roles)
 
@@ -55,7 +55,7 @@ def check_create_token(request: auth_pb2.CreateTokenRequest) -> None:
     """Checks a CreateToken."""
     _check_name("principal", request.principal)
     if len(request.sha256) != DIGEST_BYTES:
-        raise invalid("sha256", f"has {len(request.sha256)} bytes; SHA-256 has {DIGEST_BYTES}")
+        raise invalid("sha256", f"has {len(request.sha256)} bytes; a SHA-256 digest has {DIGEST_BYTES}")
     check_timestamp("expire_time", request.expire_time)
     check_bytes("note", request.note, NOTE_BYTES_MAX)
 
@@ -95,16 +95,16 @@ def _check_name(field: str, name: str) -> None:
 
 def _check_grant(grant: auth_pb2.Grant) -> None:
     if grant.access not in _ACCESSES:
-        raise invalid("access", "is none of ACCESS_READ, ACCESS_WRITE and ACCESS_ADMIN")
+        raise invalid("access", "must be ACCESS_READ, ACCESS_WRITE or ACCESS_ADMIN")
     match grant.WhichOneof("scope"):
         case "keys":
             check_range(grant.keys)
             if grant.access == operation_pb2.ACCESS_ADMIN:
-                raise invalid("access", "is ACCESS_ADMIN; there is nothing to administer about keys")
+                raise invalid("access", "must be ACCESS_READ or ACCESS_WRITE for keys")
         case "users":
             check_bytes("users", grant.users, USER_ID_BYTES_MAX)
         case "resource":
             if grant.resource not in _RESOURCES:
-                raise invalid("resource", "is nothing that can be granted")
+                raise invalid("resource", "is not a grantable resource")
         case _:
-            raise invalid("scope", "is not set: say with what it may be done")
+            raise invalid("scope", "is not set; specify the data or resource that the grant covers")

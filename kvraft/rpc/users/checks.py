@@ -46,7 +46,7 @@ def check_new_id(field: str, value: str) -> None:
         return
     for letter in value:
         if unicodedata.category(letter) in _UNSEEN and letter not in _JOINERS:
-            raise invalid(field, f"has the character U+{ord(letter):04X}, which cannot be seen")
+            raise invalid(field, f"contains the invisible character U+{ord(letter):04X}")
 
 
 _UNSEEN = ("Cc", "Cf", "Zl", "Zp")

@@ -34,9 +34,9 @@ def check_block_user(request: contact_pb2.BlockUserRequest) -> None:
     check_user_id("blocked_id", request.blocked_id)
     check_new_id("blocked_id", request.blocked_id)
     if request.blocked_id == request.user_id:
-        raise invalid("blocked_id", "is the user; nobody blocks themselves")
+        raise invalid("blocked_id", "must differ from `user_id`; users cannot block themselves")
     if request.scope not in contact_pb2.BlockScope.values():
-        raise invalid("scope", f"is {request.scope}, which this node does not know")
+        raise invalid("scope", f"has unknown value {request.scope}")
 
 
 def _check_update(field: str, update: contact_pb2.ContactUpdate) -> None:

@@ -66,11 +66,11 @@ class ContactServicer(UserService):
         else:
             after = max(since, place.revision)
             if since > header.revision:
-                raise _resync_required(since, f"which this cluster, at {header.revision}, has not reached")
+                raise _resync_required(since, f"but the cluster is only at revision {header.revision}")
             # A copy that begins with nothing lacks no deletion.
             floor = contacts.floor_revision(user)
             if since and after < floor:
-                raise _resync_required(since, f"and what was deleted up to {floor} may be forgotten")
+                raise _resync_required(since, f"but deletions up to revision {floor} may have been compacted")
             changes = contacts.changes_after(state, request.user_id, after, place.contact_id)
         sync_revision = place.sync_revision or header.revision
         found, token = page.take(
@@ -139,5 +139,5 @@ def _size_of(change: ContactChange) -> int:
 
 
 def _resync_required(since_revision: int, why: str) -> RequestError:
-    what = f"changes after revision {since_revision} were asked for, {why}"
+    what = f"changes after revision {since_revision} were requested, {why}"
     return RequestError.of(Reason.RESYNC_REQUIRED, what)

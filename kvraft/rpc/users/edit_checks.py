@@ -26,16 +26,16 @@ def check_mask(field: str, mask: FieldMask, fields: Sequence[str]) -> None:
     """Checks a mask of these fields, which may be empty."""
     for path in mask.paths:
         if path not in fields:
-            raise invalid(field, f"names {path[:100]!r}; what can be set is {', '.join(fields)}")
+            raise invalid(field, f"contains {path[:100]!r}; the updatable fields are {', '.join(fields)}")
 
 
 def check_different(field: str, ids: Sequence[str | int]) -> None:
     """Checks that nothing is twice in a list."""
     if len(set(ids)) < len(ids):
-        raise invalid(field, "names one of them twice")
+        raise invalid(field, "contains a duplicate")
 
 
 def check_timestamp(field: str, timestamp: Timestamp) -> None:
     """Checks a time by the rules of its type."""
     if not (_YEAR_1_S <= timestamp.seconds < _YEAR_10000_S and 0 <= timestamp.nanos < 1_000_000_000):
-        raise invalid(field, "is no time between the years 1 and 9999")
+        raise invalid(field, "must be a time between the years 1 and 9999")

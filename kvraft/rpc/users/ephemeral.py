@@ -20,7 +20,7 @@ def hand_over(
         leader_id = node.leader_id or 0
         raise RequestError.of(
             Reason.NOT_LEADER,
-            "only the leader knows who is connected, to be sent ephemeral messages",
+            "ephemeral messages must be sent to the leader, which tracks connected devices",
             metadata={"leader_id": str(leader_id), "leader_address": headers.client_address(leader_id)},
         )
     message = request.message

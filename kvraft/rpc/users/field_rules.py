@@ -51,7 +51,7 @@ def _rule_of(field: FieldDescriptor) -> Rule | None:
     if field.enum_type is not None:
         return partial(_check_enum, frozenset(field.enum_type.values_by_number))
     if field.is_repeated or field.type in _UNBOUNDED:
-        raise MissingRuleError(f"{field.full_name}: nothing says what it may hold")
+        raise MissingRuleError(f"{field.full_name} has no validation rule")
     return None
 
 
@@ -66,7 +66,7 @@ def _check_text(bytes_max: int, field: str, value: str | bytes) -> None:
 
 def _check_enum(known: frozenset[int], field: str, value: int) -> None:
     if value not in known:
-        raise invalid(field, f"is {value}, which this node does not know")
+        raise invalid(field, f"has unknown value {value}")
 
 
 def _check_actor(field: str, user_id: str) -> None:

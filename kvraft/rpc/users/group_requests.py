@@ -22,7 +22,7 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
     check_user_id("owner_id", request.owner_id)
     _check_user_ids("member_ids", request.member_ids, 0, MEMBERS_MAX - 1)
     if request.owner_id in request.member_ids:
-        raise invalid("member_ids", "holds the owner, who is a member anyway")
+        raise invalid("member_ids", "must not contain the owner, who is added automatically")
 
 
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:

@@ -45,7 +45,7 @@ def check_stored_send(request: message_pb2.SendMessageRequest) -> None:
     """Checks a SendMessage whose message is stored."""
     check_send(request)
     if request.ephemeral:
-        raise invalid("ephemeral", "is set; only SendMessage takes ephemeral messages")
+        raise invalid("ephemeral", "is supported only by a unary SendMessage call")
 
 
 def check_send(request: message_pb2.SendMessageRequest) -> None:
@@ -63,7 +63,7 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
     if request.collapse_key:
         check_bytes("collapse_key", request.collapse_key, COLLAPSE_KEY_BYTES_MAX)
     if request.view not in _VIEWS:
-        raise invalid("view", f"is {request.view}, which this node does not know")
+        raise invalid("view", f"has unknown value {request.view}")
     if not request.ephemeral:
         return
     for field, is_set in (
@@ -72,7 +72,7 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
         ("message.request_receipt", request.message.request_receipt),
     ):
         if is_set:
-            raise invalid(field, "is set, but the message is ephemeral")
+            raise invalid(field, "must not be set for an ephemeral message")
 
 
 def _check_message(message: message_pb2.Message) -> None:
@@ -90,12 +90,14 @@ def _check_message(message: message_pb2.Message) -> None:
         case "group_id":
             check_group_id("message.group_id", message.group_id)
         case _:
-            raise invalid("message.destination", "is not set; give `user_id` or `group_id`")
+            raise invalid("message.destination", "is not set; set `user_id` or `group_id`")
     kind = message.content_type
     if kind == message_pb2.CONTENT_TYPE_RECEIPT:
-        raise invalid("message.content_type", "is RECEIPT; receipts are made by kvraft")
+        raise invalid(
+            "message.content_type", "must not be RECEIPT, which is reserved for server-generated receipts"
+        )
     if not kind or kind not in _CONTENT_TYPES:
-        raise invalid("message.content_type", f"is {kind}, which is no type that this node knows")
+        raise invalid("message.content_type", f"has unknown value {kind}")
     check_bytes("message.payload", message.payload, PAYLOAD_BYTES_MAX)
     if message.HasField("media"):
         _check_media(message.media)
@@ -172,4 +174,4 @@ def check_queue(
 def _check_seqs(field: str, seqs: Sequence[int]) -> None:
     check_count(field, seqs, SEQS_MAX, least=0)
     if 0 in seqs:
-        raise invalid(f"{field}[{list(seqs).index(0)}]", "is 0; numbers begin at 1")
+        raise invalid(f"{field}[{list(seqs).index(0)}]", "is 0; sequence numbers start at 1")

@@ -49,7 +49,7 @@ def _check_set(field: str, prekeys: prekey_pb2.PrekeySet) -> None:
 
 def _check_prekey(field: str, prekey: prekey_pb2.Prekey) -> None:
     if not prekey.key_id:
-        raise invalid(f"{field}.key_id", "is 0; the first is 1")
+        raise invalid(f"{field}.key_id", "is 0; key IDs start at 1")
     if not prekey.data:
         raise invalid(f"{field}.data", "is empty")
     check_bytes(f"{field}.data", prekey.data, KEY_BYTES_MAX)

@@ -50,7 +50,7 @@ def check_open_session(request: session_pb2.OpenSessionRequest) -> None:
     check_bytes("gateway_address", request.gateway_address, GATEWAY_ADDRESS_BYTES_MAX)
     check_bytes("info", request.info, INFO_BYTES_MAX)
     if request.mode not in session_pb2.OpenMode.values():
-        raise invalid("mode", f"is {request.mode}, which this node does not know")
+        raise invalid("mode", f"has unknown value {request.mode}")
 
 
 def check_close_session(request: session_pb2.CloseSessionRequest) -> None:
@@ -58,7 +58,7 @@ def check_close_session(request: session_pb2.CloseSessionRequest) -> None:
     check_user_id("user_id", request.user_id)
     check_device_id("device_id", request.device_id)
     if not request.epoch:
-        raise invalid("epoch", "is 0, which no session has")
+        raise invalid("epoch", "must not be 0")
 
 
 def check_revoke_sessions(request: session_pb2.RevokeSessionsRequest) -> None:
@@ -84,7 +84,7 @@ def watched_rows(request: session_pb2.WatchSessionsRequest) -> list[RowRange]:
     """Returns under which keys the history has what WatchSessions asks for: one range, or one for each
     user."""
     if bool(request.user_ids) == bool(request.lease_id):
-        raise invalid("user_ids", "or `lease_id` is to be set, and not both")
+        raise invalid("user_ids", "or `lease_id` must be set, but not both")
     if request.lease_id:
         return [keys.lease_history_range(request.lease_id)]
     _check_users(request.user_ids, WATCHED_USERS_MAX)
@@ -110,7 +110,7 @@ class SessionPage:
             case "lease_id":
                 check_lease_id("lease_id", request.lease_id)
             case _:
-                raise invalid("owner", "is not set; give `user_id` or `lease_id`")
+                raise invalid("owner", "is not set; set `user_id` or `lease_id`")
         page = Page(request, "ListSessions", request.user_id, str(request.lease_id))
         return cls(
             user_id=request.user_id,

@@ -84,7 +84,7 @@ class SessionWatch:
         except RequestError as error:
             if error.reason is not Reason.SLOW_READER:
                 raise
-            waited = f"the caller took nothing for {self._reader_timeout_s:.0f} s"
+            waited = f"the client did not read the stream for {self._reader_timeout_s:.0f} s"
             raise RequestError.of(Reason.SLOW_CONSUMER, waited) from None
 
     def _responses(
@@ -110,7 +110,7 @@ def _error_of(canceled: Canceled) -> RequestError:
         case Reason.COMPACTED:
             return RequestError.of(
                 Reason.COMPACTED,
-                f"the history of this node begins with revision {canceled.oldest_revision}",
+                f"this node retains history only from revision {canceled.oldest_revision}",
                 metadata={"oldest_revision": str(canceled.oldest_revision)},
             )
         case Reason.SHUTTING_DOWN:

@@ -82,12 +82,12 @@ def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb
     """Makes of an empty command that of one of a batch; whether a full disk forbids it."""
     kind = request.WhichOneof("command")
     if kind is None:
-        raise invalid("command", "is not set, or is of a kind that this node does not know")
+        raise invalid("command", "is not set or has an unknown type")
     inner = getattr(request, kind)
     try:
         gate.admit_part(inner)
         if inner.HasField("request_id"):
-            raise invalid("request_id", "is set; inside a batch the batch has the number")
+            raise invalid("request_id", "must not be set inside a batch; set it on the batch")
         _check(kind, inner, _is_stored)
     except RequestError as error:
         raise within(kind, error) from None
@@ -101,7 +101,7 @@ def check_command(command: user_data_pb2.UserDataCommand) -> None:
     kind = command.WhichOneof("command")
     match kind:
         case None:
-            raise invalid("user_data", "holds no command that this node knows")
+            raise invalid("user_data", "is empty or contains an unknown command")
         case "acknowledge_messages":
             message_requests.check_gathered(command.acknowledge_messages)
         case _:

@@ -20,7 +20,7 @@ def test_only_tokens_need_encrypted_links_to_other_machines() -> None:
     async def story() -> None:
         callers = Backend("10.0.0.1:7001", None, 1.0)
         await callers.caller("")
-        with pytest.raises(Unauthenticated, match="encrypted links only"):
+        with pytest.raises(Unauthenticated, match="only over TLS"):
             await callers.caller("t0ken")
         await callers.close()
         callers = Backend("10.0.0.1:7001", None, 1.0, insecure=True)  # connects only on the first call

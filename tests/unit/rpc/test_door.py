@@ -141,7 +141,7 @@ def test_what_nodes_say_to_each_other_is_refused_to_clients(service: Service) ->
         await stream.write(pipeline_pb2.PipelineRequest(writes={"commands": [command]}))
         error = (await stream.read()).error
         assert error.field == "writes.commands[0].user_data.record_export"
-        assert error.message == f"{error.field} is not a command of clients"
+        assert error.message == f"{error.field} is an internal command that clients cannot send"
         stream.cancel()
 
     service.runner.run(call())

@@ -323,12 +323,12 @@ ED = ed25519.Ed25519PrivateKey.from_private_bytes(b"1" * 32).public_key()
         ({"keys": [jwk(ECAlgorithm.to_jwk(SECRET))]}, "private key"),
         ({"keys": [{"kty": "oct", "k": "c2VjcmV0", "kid": "1"}]}, "private key"),
         ({"keys": [{**PUBLIC, "kid": ""}]}, "without a kid"),
-        ({"keys": [{"kid": "1", "kty": "EC"}]}, "cannot be read"),
+        ({"keys": [{"kid": "1", "kty": "EC"}]}, "cannot be parsed"),
         ({"keys": [jwk(ECAlgorithm.to_jwk(ec.derive_private_key(5, ec.SECP384R1()).public_key()))]}, "ES256"),
         ({"keys": []}, "1 to 10 keys"),
         ({"keys": "1"}, "1 to 10 keys"),
-        ({}, "no JSON Web Key Set"),
-        ([], "no JSON Web Key Set"),
+        ({}, "not a JSON Web Key Set"),
+        ([], "not a JSON Web Key Set"),
     ],
 )
 def test_key_sets(found: object, problem: str | None) -> None:

@@ -77,7 +77,7 @@ def test_keys_are_downloaded_and_rotated(provider: Provider) -> None:
     [
         (500, ROTATED, "500"),
         (302, ROTATED, "302"),
-        (200, "<html>", "no JSON"),
+        (200, "<html>", "not a JSON"),
         (200, " " * 70_000, "exceeds"),
     ],
     ids=["error", "redirect", "html", "large"],

@@ -143,7 +143,7 @@ def test_the_longest_key_is_taken_everywhere(service: Service) -> None:
 def test_a_key_that_cannot_be_is_refused_everywhere(service: Service, key: bytes) -> None:
     kv = service.kv
     message = refused(service, kv.Put, kv_pb2.PutRequest(key=key), "key")
-    assert message == f"key has {len(key)} bytes; a key has 1 to 480"
+    assert message == f"key has {len(key)} bytes; 1 to 480 are allowed"
     refused(service, kv.Get, kv_pb2.GetRequest(key=key), "key")
     refused(service, kv.Delete, kv_pb2.DeleteRequest(key=key), "key")
     refused(service, kv.CompareAndSet, kv_pb2.CompareAndSetRequest(key=key, value=b""), "key")

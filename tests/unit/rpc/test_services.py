@@ -41,7 +41,9 @@ def test_health_knows_every_service_of_the_contract(runner: asyncio.Runner, port
 def test_an_rpc_that_nothing_serves_stops_the_start() -> None:
     writes = Writes(FakeNode(), ResponseHeaders(FakeNode(), CLUSTER_ID))
     (service,) = [each for each in client_services() if each.name == "GroupService"]
-    with pytest.raises(NotServedError, match=r"kvraft.v1.GroupService.GetGroup is no command of the log"):
+    with pytest.raises(
+        NotServedError, match=r"kvraft.v1.GroupService.GetGroup has no log command and no handler"
+    ):
         handlers(service, None, writes)
 
 

@@ -40,7 +40,7 @@ SEEN = [
 
 @pytest.mark.parametrize("letter", UNSEEN, ids=ascii)
 def test_a_new_id_holds_nothing_that_cannot_be_seen(letter: str) -> None:
-    with pytest.raises(RequestError, match=rf"user_id has the character U\+{ord(letter):04X}"):
+    with pytest.raises(RequestError, match=rf"user_id contains the invisible character U\+{ord(letter):04X}"):
         checks.check_new_id("user_id", f"e{letter}ve")
 
 

@@ -21,7 +21,7 @@ from kvraft.v1 import contact_pb2, group_pb2
         (group_pb2.DeleteGroupRequest(group_id="g", actor_id="\n"), "actor_id has a control character"),
         (
             group_pb2.SetGroupMemberRoleRequest(group_id="g", user_id="u", role=9),  # type: ignore[arg-type]
-            "role is 9, which this node does not know",
+            "role has unknown value 9",
         ),
     ],
 )

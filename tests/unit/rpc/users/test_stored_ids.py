@@ -28,7 +28,7 @@ def test_stored_ids_are_usable_and_new_ones_are_refused(mark: str) -> None:
             assert delivery.message.sender_id == ann
             check_commands([command for command, _ in served.node.log], served.node.term)
             for device in ((f"eve{mark}", "phone"), ("bob", phone), (ann, ann)):
-                with pytest.raises(InvalidArgument, match="cannot be seen"):
+                with pytest.raises(InvalidArgument, match="invisible character"):
                     await client.sessions.register_device(*device)
 
     asyncio.run(run())
