@@ -252,7 +252,7 @@ def test_a_check_says_what_is_wrong_where(alice: Service, monkeypatch: pytest.Mo
     assert len(responses) > 5
     (finding,) = [finding for response in responses for finding in response.findings]
     assert (finding.law, finding.subject) == ("COUNTER_LAW", "user alice")
-    assert finding.detail == "contacts is 7, and there are 1"
+    assert finding.detail == "contacts is 7, but the actual count is 1"
     assert all(view.closed.is_set() for view in alice.node.state.views)
 
 
