@@ -52,6 +52,8 @@ NOT_RUN = {
     "operations.md: every test of a cluster does",
     "operations.md: tests/cluster/test_dev.py does",
     "membership.md: tests/cluster/test_runbooks.py does",
+    "quickstart.md: tests/cluster/test_dev.py does",
+    "quickstart.md: tests/docs/test_browser.py does",
     "recovery.md: tests/cluster/test_runbooks.py does",
     "rest.md: tests/cluster/test_gateway.py does",
     "rest.md: tests/cluster/test_gateway_cache.py does",
@@ -59,6 +61,7 @@ NOT_RUN = {
     "rest.md: tests/clients/test_connect.py does nearly the same",
     "rest.md: tests/unit/proxy/test_policy.py reads it",
     "security.md: tests/cluster/test_auth.py does",
+    "security.md: the cluster runs until it is stopped",
     "transactions.md: needs grpcurl",
 }
 
