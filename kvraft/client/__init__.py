@@ -227,8 +227,7 @@ _NAMES = {
     "users.sessions": ("Gateway",),
     "wire.links": ("TlsFiles",),
 }
-"""What each module exports here. It is imported when one of its names is first asked for, so that a program
-waits only for what it uses. (`__init__.pyi` says the same to type checkers.)"""
+"""The exports of each module, imported on first use. `make docs` generates `__init__.pyi` from this table."""
 _MODULES = {name: module for module, names in _NAMES.items() for name in names}
 
 __all__ = sorted(_MODULES)  # noqa: PLE0605 - `__init__.pyi` has the list
