@@ -1,10 +1,10 @@
-# kvraft: every target says what it does; `make help` lists them.
+# `make help` lists the targets.
 SHELL := /bin/bash
 VENV := .venv
 BIN := $(VENV)/bin
 PYTHON ?= $(shell for p in python3.14 python3.13 python3.12 python3.11 python3; do \
 	$$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo $$p && break; done)
-# The contract; what nodes say to each other and keep; and what etcd's clients say.
+# Protos: the public API, the peer and storage formats, and etcd's API.
 PUBLIC_PROTOS := $(wildcard protos/kvraft/v1/*.proto)
 GENERATED := kvraft/v1 kvraft/internal/v1 kvraft/etcd/v3
 PROTOS := $(foreach part,$(GENERATED),$(wildcard protos/$(part)/*.proto))
@@ -12,15 +12,15 @@ PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
 .DEFAULT_GOAL := help
 
-# Nodes are processes, and start in half the time from modules that are compiled.
+# Cached bytecode halves a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
-help: ## this list
+help: ## List the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 16
 
 .PHONY: install
-install: $(VENV)/.installed ## everything into .venv, with development tools
+install: $(VENV)/.installed ## Install kvraft and the development tools into .venv
 
 $(VENV)/.installed: pyproject.toml
 	@test -n "$(PYTHON)" || { echo "kvraft needs Python 3.11 or newer (set PYTHON=...)" >&2; exit 1; }
@@ -29,9 +29,9 @@ $(VENV)/.installed: pyproject.toml
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'
 	@touch $@
 
-# Large tools, for the tests and the documentation alone.
+# Large dependencies needed only by the tests and the documentation.
 $(VENV)/.installed-tools: $(VENV)/.installed
-	@echo "installing what tests and documentation want besides ..."
+	@echo "installing test and documentation tools ..."
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[tools]'
 	@touch $@
 
@@ -41,14 +41,14 @@ tools: $(VENV)/.installed-tools
 IF_GO := command -v go > /dev/null || { echo "SKIPPED clients/go/kvraft/v1: go is not installed"; exit 0; };
 
 .PHONY: protos
-protos: install ## make kvraft/*/v* and, where go is installed, clients/go/kvraft/v1 from protos/
+protos: install ## Generate Python code from protos/, and Go code if Go is installed
 	@tmp=$$(mktemp -d) && trap 'rm -rf $$tmp' EXIT && \
 	$(PROTOC) --python_out=$$tmp --pyi_out=$$tmp --grpc_python_out=$$tmp $(PROTOS) && \
 	rm -f $(GENERATED:%=%/*_pb2*) && cp -r $$tmp/kvraft/. kvraft/
 	@$(IF_GO) rm -f clients/go/kvraft/v1/*.pb.go && cd clients/go && ../../$(BIN)/buf generate
 
 .PHONY: protos-check
-protos-check: install ## prove that the generated code is what protos/ makes
+protos-check: install ## Check that the generated code matches protos/
 	@tmp=$$(mktemp -d) && trap 'rm -rf $$tmp' EXIT && \
 	$(PROTOC) --python_out=$$tmp --pyi_out=$$tmp --grpc_python_out=$$tmp $(PROTOS) && \
 	for part in $(GENERATED); do \
@@ -60,22 +60,22 @@ protos-check: install ## prove that the generated code is what protos/ makes
 	|| { echo "clients/go/kvraft/v1 is not current: run make protos" >&2; exit 1; }
 
 .PHONY: protos-lint
-protos-lint: install ## buf's STANDARD lint over protos/
+protos-lint: install ## Lint protos/ with buf's STANDARD rules
 	cd protos && ../$(BIN)/buf lint
 
 .PHONY: protos-breaking
-protos-breaking: install ## check protos/ for breaking changes against every release
+protos-breaking: install ## Check protos/ for breaking changes against every release
 	@$(BIN)/python -m pytest -q tests/compat/test_protos.py
 
 .PHONY: docs
-docs: install ## the documentation as a site, in dist/docs/site, with all that is made from the code
+docs: install ## Regenerate the reference pages and build the site in dist/docs/site
 	@$(BIN)/python -m tests.docs.errors_page
 	@$(BIN)/python -m tests.docs.client_tables
 	@$(BIN)/python -m tests.docs.metrics_page
 	@$(BIN)/python -m tests.docs.openapi_document
 	@$(MAKE) --no-print-directory site
 
-# What pages link to, by its place in the checkout.
+# Files that the pages link to.
 SITE := README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
 	kvraft/gateway/http.yaml \
 	tests/cluster/client_faults.py $(wildcard clients/*/README.md) $(shell git ls-files examples)
@@ -87,38 +87,37 @@ site: install tools
 	@cd dist/docs && $(abspath $(BIN))/zensical build --strict
 
 .PHONY: docs-check
-docs-check: site ## prove that what is made from the code is current, and that all links lead somewhere
+docs-check: site ## Check that the generated pages are current and all links resolve
 	@$(BIN)/python -m pytest -q tests/unit/api/test_reasons.py tests/unit/test_client_tables.py tests/unit/server/ops/test_metrics.py
 
 .PHONY: fmt
-fmt: install ## format the code
+fmt: install ## Format the code and apply lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix --quiet .
 
 .PHONY: lint
-lint: install ## style, format, the direction of imports, sizes and maps; changes nothing
+lint: install ## Check style, formatting, import layers, size limits and package overviews
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python -m pytest -q tests/test_tidy.py
 
 .PHONY: types
-types: install tools ## mypy, strict
+types: install tools ## Check types with mypy in strict mode
 	$(BIN)/mypy
 
-# Tests of clusters of real nodes, two files at a time on each processor, once all others are done, because they
-# wait more than they work.
+# Suites that start real nodes. They mostly wait, so they run last, with 2 workers per CPU.
 NODES := $(addprefix tests/,clients cluster compat crashpoints docs golden hostile powerloss)
 
 .PHONY: test
-test: install tools ## every test, ten minutes on 2 cores
+test: install tools ## Run all tests except those marked nightly or toolchain
 	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal $(NODES:%=--ignore=%)
 	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(NODES)
 
 NEWEST := 3.14
 
 .PHONY: test-newest
-test-newest: ## what needs no nodes, on the newest Python: conda-forge has it where this machine does not
+test-newest: ## Run the unit tests on the newest Python (from conda-forge if not installed)
 	@set -e; python=$$(command -v python$(NEWEST) || true); \
 	if [ -z "$$python" ] && command -v micromamba > /dev/null; then \
 		python=$(abspath $(VENV))/conda-python/bin/python; \
@@ -130,83 +129,83 @@ test-newest: ## what needs no nodes, on the newest Python: conda-forge has it wh
 	$(VENV)/newest/bin/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal tests/unit
 
 .PHONY: test-oldest
-test-oldest: install ## the command line and the disk, on the oldest libraries that pyproject.toml lets in
+test-oldest: install ## Run the kvctl and storage tests on the oldest supported dependencies
 	@test -x $(VENV)/oldest/bin/python || $(BIN)/python -m venv $(VENV)/oldest
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
 	$(VENV)/oldest/bin/python -m pytest -m 'not nightly' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
 .PHONY: clients
-clients: install ## the libraries in clients/, examples/ and etcd's clients, of the languages that are installed here
+clients: install ## Test the client libraries, examples and etcd clients for each installed language
 	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope tests/clients \
 		tests/cluster/test_etcd.py tests/cluster/test_load_generator.py
 
 SEEDS ?= 1..300
 
 .PHONY: mail-import
-mail-import: install ## import FILE=messages.jsonl.gz on real nodes while its recipients read and leaders are killed
+mail-import: install ## Import FILE=messages.jsonl.gz while recipients receive and leaders are killed
 	@$(BIN)/python -m tests.cluster.mail_import $(FILE)
 
 .PHONY: golden
-golden: install ## keep a data directory and messages of this version, for later ones to read; before a release
+golden: install ## Record this version's data for compatibility tests; run before a release
 	@$(BIN)/python -m tests.golden
 
 .PHONY: sim
-sim: install ## simulated clusters: SEED=7 replays one run with its trace (SEED='7 15': 15 s of faults), SEEDS=1..500 runs many
+sim: install ## Run the simulator: SEEDS=1..300 for a range, SEED=7 to trace one run, SEED='7 15' for 15 s of faults
 	@$(BIN)/python -m tests.sim $(or $(SEED),$(SEEDS))
 
 .PHONY: mutants
-mutants: install ## put known bugs in, one at a time, and see the simulator find each
+mutants: install ## Inject known bugs and check that the simulator detects each
 	@$(BIN)/python -m tests.sim.mutants
 
 .PHONY: crashpoints
-crashpoints: install ## SIGKILL, EIO and ENOSPC at every disk call of real nodes (needs strace)
+crashpoints: install ## Inject SIGKILL, EIO and ENOSPC at each disk system call (needs strace)
 	@$(BIN)/python -m tests.crashpoints
 
 .PHONY: powerloss
-powerloss: install ## disks that a power cut could leave of real runs, opened and checked (needs strace)
+powerloss: install ## Test recovery from simulated power loss (needs strace)
 	@$(BIN)/python -m tests.powerloss
 
 .PHONY: etcd-clients
-etcd-clients: install ## etcd's own clients against real nodes whose leaders are killed (needs go)
+etcd-clients: install ## Test etcd's clients during leader failover (needs Go)
 	@$(BIN)/python -m pytest -q tests/cluster/etcd_clients.py tests/cluster/test_etcd.py
 
 KEYS ?= 100000
 QUEUES ?= 10000
 
 .PHONY: restore-drill
-restore-drill: install ## back up a cluster under load, destroy it, restore it, and count (KEYS=, QUEUES=)
+restore-drill: install ## Back up a cluster under load, destroy it, restore it and verify it (KEYS=100000 QUEUES=10000)
 	@$(BIN)/python -m tests.cluster.restore_drill $(KEYS) $(QUEUES)
 
 MINUTES ?= 60
 
 .PHONY: nightly
-nightly: install ## every long proof, random ones for MINUTES=60 with seeds that were never tried
+nightly: install ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
 	@$(BIN)/python -m tests.nightly $(MINUTES)
 
 .PHONY: chart
-chart: ## what the Helm chart makes of the values in tests/deploy (needs helm)
+chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)
 	@set -e; command -v helm > /dev/null || { echo "helm is not installed" >&2; exit 1; }; \
 	for values in tests/deploy/*.values.yaml; do \
 		helm template chat deploy/helm/kvraft --namespace messages --values $$values > $${values/.values/}; \
 	done
 
 .PHONY: release
-release: install ## dist/: wheel, source and the contract as descriptors, the same bytes wherever they are built
+release: install ## Reproducibly build the wheel, source archive and protobuf descriptors in dist/
 	@rm -rf dist && $(BIN)/python -m hatchling build
 	@$(PROTOC) --include_imports --include_source_info --descriptor_set_out=dist/kvraft.binpb $(PUBLIC_PROTOS)
 	@cd dist && sha256sum * > SHA256SUMS && cat SHA256SUMS
 
 .PHONY: sbom
-sbom: install ## dist/kvraft.cdx.json: everything that is installed with kvraft, as CycloneDX, and what is known to be wrong with it
+sbom: install ## Write a CycloneDX SBOM with known vulnerabilities to dist/kvraft.cdx.json
 	@mkdir -p dist && $(BIN)/python -m pip_audit --skip-editable --format cyclonedx-json --output dist/kvraft.cdx.json
 
 .PHONY: demo
-demo: install ## three nodes, people who write to one another, a killed leader, and a count
+demo: install ## Demonstrate messaging and leader failover on 3 nodes
 	$(BIN)/kvraft demo
 
-# What `make bench-peers` runs beside kvraft: Go builds the load generator, etcd and nats-server, of the versions in its
-# go.mod; conda-forge has the others. Where one is missing the comparison says so.
+# Dependencies of `make bench-peers`. Go builds the load generator, etcd and nats-server at the versions in go.mod.
+# RabbitMQ and Redis come from conda-forge. The benchmark reports any that are missing.
 PEERS := $(abspath $(VENV))/peers
 GENERATOR := bench/generator
 
@@ -231,47 +230,47 @@ OPERATIONS ?= put get send
 CALLERS ?= 1 64 256 1000
 
 .PHONY: bench-peers
-bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## beside etcd, JetStream, RabbitMQ and Redis, in turns (OPERATIONS=put CALLERS=64 for a part; RUNS=, SECONDS_EACH=; BEFORE=the kvraft command of another version)
+bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## Compare with etcd, JetStream, RabbitMQ and Redis (e.g. OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
 	@PATH=$(PEERS):$(PEERS)/conda/bin:/usr/lib/rabbitmq/bin:$$PATH $(BIN)/python -m bench.peers \
 		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%)
 
 .PHONY: bench-latency
-bench-latency: install ## messages from end to end at a steady rate, and while the leader is killed
+bench-latency: install ## Measure end-to-end message latency, with and without failover
 	$(BIN)/python -m bench.latency
 
 .PHONY: bench-failover
-bench-failover: install ## from the death of a leader under load to the next write, thirty times
+bench-failover: install ## Measure the time from a leader kill to the next write, 30 times
 	$(BIN)/python -m bench.failover
 
 .PHONY: bench-idle
-bench-idle: install ## what 10,000 browsers that wait cost a gateway, and others meanwhile
+bench-idle: install ## Measure gateway memory, CPU and latency with 10,000 idle browsers
 	$(BIN)/python -m bench.idle
 
 .PHONY: bench-flush
-bench-flush: install ## what a put takes while the nodes write a million rows to their files
+bench-flush: install ## Measure put latency while the nodes flush 1,000,000 rows
 	$(BIN)/python -m bench.flush
 
 .PHONY: bench-cost
-bench-cost: install ## what an operation costs leader and followers: processor, switches, system calls, turns, fsyncs, bytes
+bench-cost: install ## Measure CPU time, context switches, system calls and disk writes per operation
 	@mkdir -p dist && $(BIN)/python -m bench.cost --json dist/cost.json
 
 .PHONY: bench-hostile
-bench-hostile: install ## what floods of bad clients cost a good one, and the node
+bench-hostile: install ## Measure the effect of request floods on a node and its other clients
 	$(BIN)/python -m tests.hostile
 
 USERS ?= 10000 100000
 
 .PHONY: bench-migration
-bench-migration: install ## time and peak heap of a migration from data format 2 (USERS=)
+bench-migration: install ## Measure the time and peak heap of a migration from data format 2 (USERS="10000 100000")
 	$(BIN)/python -m bench.migration $(USERS:%=--users=%)
 
 .PHONY: scale
-scale: install ## what does not stay flat: USERS=1000000, or several sizes
+scale: install ## Measure throughput, memory, disk and restart time by user count (USERS="10000 100000")
 	$(BIN)/python -m bench.scale $(foreach users,$(USERS),--users=$(users))
 
 .PHONY: check
-check: lint types protos-check protos-lint protos-breaking docs-check ## all read-only checks
+check: lint types protos-check protos-lint protos-breaking docs-check ## Run all read-only checks
 
 .PHONY: clean
-clean: ## remove what was made, except data
+clean: ## Remove .venv, build output and caches; keep data directories
 	rm -rf $(VENV) dist .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -81,7 +81,7 @@ class Gateway:
                     f"GET {path} HTTP/1.1\r\n{self._headers(user)}Accept: text/event-stream\r\n\r\n".encode()
                 )
                 status = await reader.readline()
-                assert b" 200 " in status, status
+                assert b" 200 " in status, status + await reader.read(2_000)
                 await reader.readuntil(b"retry: ")
                 return reader, writer
 
