@@ -1,17 +1,17 @@
-"""kvctl: the command line of a kvraft cluster.
+"""kvctl: the command-line client for kvraft. See docs/reference/kvctl.md.
 
-A command line flows through here like this: `root` finds the command and turns whatever goes wrong into a
-message and an exit code (`failure`, `exit_codes`). A file of `commands` decodes its arguments (`parameters`,
-`encoding`, `reading`), calls the client library (`connection`), and shows what it answers: `output` prints
-the answer itself as JSON (`objects`), or the text that the command says instead.
+`root` dispatches to a module in `commands`, which parses its arguments, calls the client library and prints
+the result. The client library, gRPC and rich are imported lazily to keep help and completion fast.
 
-The client library, gRPC and rich are imported where they are first needed, so that help and completion come
-at once. docs/reference/kvctl.md is the manual.
-
-Of the command line itself: `settings` are the global options, `groups` find commands, also by the names that
-other tools have for them (`aliases`); `signals` and `streams` are what surrounds a process, `children` the
-commands that it runs. Of single commands: `txn_text`, `txn_json` and `txn_answer`; `endpoints` of those that
-ask every node, `log_comparison` of those that compare them; `messages`, `message_lines`, `key_lines` and
-`importing` of what is written and read as lines, `sources` and `expiring` where keys come from elsewhere;
-`measuring` and `histogram` of `bench`; `grants` of `role`; `progress` of all that take long; `files` that are
-written whole. `json_lines` has the parsing rules that both imports share."""
+- Dispatch: `groups` (lazy command lookup), `aliases` (other tools' names), `settings` (global options).
+- Arguments: `parameters` (types), `encoding` (bytes and text), `reading` (consistency), `grants` (RBAC).
+- Cluster access: `connection` (the client), `endpoints` (per-node queries), `log_comparison`.
+- Output: `output` (text or JSON), `objects` (JSON conversion), `messages` (message formatting), `progress`,
+  `files` (atomic writes).
+- Errors: `failure` converts exceptions to messages and `exit_codes`.
+- Process: `signals`, `streams` (standard I/O), `children` (subprocesses).
+- Transactions: `txn_text` and `txn_json` (parsers), `txn_answer` (results).
+- Import and export: `json_lines` (shared parsing), `key_lines` and `message_lines` (formats), `sources`
+  (files, etcd, Redis), `expiring` (keys with TTLs), `importing` (resumable message import).
+- Benchmarks: `measuring`, `histogram`.
+"""

@@ -28,12 +28,12 @@ SAME_IN_GROUPS = {"ls": "list", "remove": "rm", "delete": "rm", "create": "add"}
 
 ANY = ""
 """Any word that is no command."""
-_BY_ITSELF = "nothing: nodes do that by themselves"
+_BY_ITSELF = "no command is needed; nodes compact their history automatically"
 HINTS: dict[Words, str] = {
     # etcdctl
     ("endpoint",): "kvctl health, kvctl status",
     ("endpoint", "hashkv"): "kvctl status (DIGEST)",
-    ("alarm", "disarm"): "nothing: an alarm ends by itself when its cause does",
+    ("alarm", "disarm"): "no command is needed; an alarm clears automatically when its cause is resolved",
     ("snapshot",): "kvctl backup create FILE",
     ("snapshot", "restore"): "kvraft restore FILE",
     ("backup", ANY): "kvctl backup create FILE",
@@ -41,8 +41,11 @@ HINTS: dict[Words, str] = {
     ("compaction",): _BY_ITSELF,
     ("defrag",): "kvctl compact ID",
     ("role", "grant-permission"): "kvctl role set NAME GRANT...",
-    ("user", "add"): "kvctl device add USER DEVICE; who calls is a principal: kvctl principal set",
-    ("user", "list"): "kvctl msg queues; who calls is a principal: kvctl principal list",
+    (
+        "user",
+        "add",
+    ): "kvctl device add USER DEVICE for an end user, or kvctl principal set for a service or operator",
+    ("user", "list"): "kvctl msg queues for end users, or kvctl principal list for services and operators",
     # redis-cli
     ("keys",): "kvctl ls --keys-only PREFIX",
     ("scan",): "kvctl ls PREFIX",
@@ -86,7 +89,7 @@ OPTION_HINTS: dict[tuple[str, str], str] = {
     (ANY, "--key"): "--key-file FILE",
     (ANY, "--user"): "--token-file FILE",
     (ANY, "--password"): "--token-file FILE",
-    (ANY, "--dial-timeout"): "--timeout SECONDS, which counts everything",
+    (ANY, "--dial-timeout"): "--timeout SECONDS, which includes connection time",
     (ANY, "--host"): "--endpoints HOST:PORT",
     (ANY, "--port"): "--endpoints HOST:PORT",
     (ANY, "--server"): "--endpoints HOST:PORT",
@@ -97,7 +100,7 @@ OPTION_HINTS: dict[tuple[str, str], str] = {
     ("get", "--count-only"): "kvctl ls PREFIX --count",
     ("get", "--limit"): "kvctl ls PREFIX --limit N",
     ("get", "--rev"): "kvctl get KEY --consistency at-least --min-revision N; old values are not kept",
-    ("get", "--print-value-only"): "kvctl get KEY, which prints nothing else",
+    ("get", "--print-value-only"): "kvctl get KEY, which prints only the value",
     ("put", "--prev-kv"): "kvctl put KEY VALUE --print-previous",
     ("put", "--ttl"): "kvctl put KEY VALUE --lease $(kvctl lease grant SECONDS)",
     ("put", "--ex"): "kvctl put KEY VALUE --lease $(kvctl lease grant SECONDS)",

@@ -16,7 +16,7 @@ class ChildEnded(Copyable):
     """A signal was passed on to the command, and this came of it."""
 
     def __init__(self, exit_code: int) -> None:
-        super().__init__(f"the command ended with {exit_code}")
+        super().__init__(f"the command exited with code {exit_code}")
         self.exit_code = exit_code
 
 

@@ -22,7 +22,7 @@ def from_typed(text: str, *, hexadecimal: bool) -> bytes:
     try:
         return bytes.fromhex(text)
     except ValueError as error:
-        raise click.UsageError(f"{text!r} is not hexadecimal ({error}), as --hex says it is") from None
+        raise click.UsageError(f"{text!r} is not hexadecimal ({error}), which --hex requires") from None
 
 
 def to_cell(data: bytes | str, *, hexadecimal: bool = False) -> str:

@@ -43,7 +43,7 @@ def of_member(answers: Mapping[str, Status | KvraftError], member_id: int) -> tu
         if not isinstance(answer, KvraftError) and answer.header.member_id == member_id:
             return endpoint, answer
     raise Failure(
-        f"node {member_id} is not among the endpoints that answer; name it in --endpoints",
+        f"node {member_id} is not among the reachable endpoints; add it to --endpoints",
         exit_code=ExitCode.UNAVAILABLE,
         reason="UNAVAILABLE",
     )
@@ -93,10 +93,10 @@ def _health(endpoint: str, answer: Status | KvraftError) -> Health:
     from kvraft.client import KvraftError
 
     if isinstance(answer, KvraftError):
-        return Health(endpoint, False, False, f"does not answer ({answer.reason})")
+        return Health(endpoint, False, False, f"unreachable ({answer.reason})")
     role = f"member {answer.header.member_id}, {answer.role}"
     if not answer.header.leader_id:
-        return Health(endpoint, True, False, f"{role}, knows no leader (term {answer.header.term})")
+        return Health(endpoint, True, False, f"{role}, no leader (term {answer.header.term})")
     if answer.alarms:
         alarms = ", ".join(f"{alarm.kind}: {alarm.message}" for alarm in answer.alarms)
         return Health(endpoint, True, False, f"{role}, {alarms}")

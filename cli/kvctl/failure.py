@@ -100,8 +100,8 @@ def _unexpected(error: Exception, settings: Settings) -> Failure:
 
         print_note("".join(traceback.format_exception(error)))
     return Failure(
-        f"nobody expected this: {type(error).__name__}: {error}. With {DEBUG_VARIABLE}=1 in the environment "
-        "kvctl says where it happened; please report it.",
+        f"unexpected error: {type(error).__name__}: {error}. Set {DEBUG_VARIABLE}=1 for a traceback, "
+        "and please report this as a bug.",
         exit_code=ExitCode.INTERNAL,
         reason="INTERNAL",
         applied=_applied(settings),

@@ -96,11 +96,11 @@ class Fields:
         try:
             values = _DECODER.decode(line.rstrip())
         except json.JSONDecodeError as error:
-            raise BadLineError(f"it is no JSON: {error.msg}, column {error.colno}; {hint}") from None
+            raise BadLineError(f"invalid JSON: {error.msg}, column {error.colno}; {hint}") from None
         except RecursionError:
             raise BadLineError("the JSON is nested too deeply") from None
         if not isinstance(values, dict):
-            raise BadLineError(f"it is no JSON object; {hint}")
+            raise BadLineError(f"not a JSON object; {hint}")
         return cls(values, known)
 
     def __contains__(self, name: str) -> bool:
@@ -109,7 +109,7 @@ class Fields:
     def missing(self, what: str) -> BadLineError:
         """Returns the error for a missing field. It names the unknown fields, one of which may be meant."""
         unknown = ", ".join(f"`{name[:80]}`" for name in self.unknown[:_WARNINGS_MAX])
-        return BadLineError(f"it has no {what}" + (f"; unknown fields: {unknown}" if unknown else ""))
+        return BadLineError(f"missing {what}" + (f"; unknown fields: {unknown}" if unknown else ""))
 
     def nested(self, name: str, known: Collection[str]) -> Fields:
         if not isinstance(self._values[name], dict):
@@ -125,7 +125,7 @@ class Fields:
         if not isinstance(value, str):
             raise BadLineError(f"`{name}` is not a string or a number")
         if text_files.encoding_problem(value):
-            raise BadLineError(f"`{name}` has half of a surrogate pair, which is no character")
+            raise BadLineError(f"`{name}` contains an unpaired surrogate")
         return str(value)
 
     def identifier(self, name: str, default: str | None = None) -> str:
@@ -141,7 +141,7 @@ class Fields:
         try:
             return base64.b64decode(text, validate=True)
         except ValueError:
-            raise BadLineError(f"`{name}` is no base64 (standard alphabet, with padding)") from None
+            raise BadLineError(f"`{name}` is not valid base64 (standard alphabet, with padding)") from None
 
     def from_hex(self, name: str) -> bytes:
         try:

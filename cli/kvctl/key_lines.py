@@ -52,7 +52,7 @@ def parse(fields: Fields) -> Record:
     """Reads a line. Raises BadLineError."""
     key = _data(fields, "key")
     if (kind := fields.text("type", "string")).lower() != "string":
-        raise BadLineError(f"key {key[:80]!r} is a {kind}, and not one value")
+        raise BadLineError(f"key {key[:80]!r} has the unsupported type {kind}")
     if _is_from_etcdctl(fields):
         raise BadLineError(
             "this looks like etcdctl's JSON, where `key` and `value` are base64: rename them to `key_b64` "

@@ -101,7 +101,8 @@ async def _ask(client: Client, endpoints: Mapping[str, int], first: int, last: i
             last = max(last, first)
             await asyncio.sleep(TRY_AGAIN_S)
     raise Failure(
-        "the nodes do not come to hold the same entries: one lags, or lets go of its log too fast; try again",
+        "the nodes did not reach a common log range: one is lagging or compacts its log too "
+        "quickly; try again",
         exit_code=ExitCode.UNAVAILABLE,
         reason="UNAVAILABLE",
     )

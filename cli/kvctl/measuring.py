@@ -35,10 +35,17 @@ def load_options(command: CommandT) -> CommandT:
             default=64,
             show_default=True,
             metavar="N",
-            help="How many call at the same time; of watch: how many watches.",
+            help="Number of concurrent callers (for 'bench watch': watchers).",
         ),
-        click.option("--count", type=POSITIVE, metavar="N", help="How many calls to make."),
-        click.option("--seconds", type=TTL, metavar="S", help="How long to make calls.  [default: 5]"),
+        click.option(
+            "--count",
+            type=POSITIVE,
+            metavar="N",
+            help="Total number of requests; an alternative to --seconds.",
+        ),
+        click.option(
+            "--seconds", type=TTL, metavar="S", help="Duration of the run in seconds.  [default: 5]"
+        ),
     ]
     for option in reversed(options):
         command = option(command)
@@ -65,7 +72,7 @@ class Run:
     def planned(cls, callers: int, count: int | None, seconds: float | None) -> Run:
         """Returns what the options say."""
         if count is not None and seconds is not None:
-            raise click.UsageError("give --count or --seconds, not both")
+            raise click.UsageError("specify --count or --seconds, not both")
         return cls(callers, count, seconds or 5.0)
 
     @property
@@ -145,7 +152,7 @@ async def measure(
         if run.begun:
             show(settings, _object(name, run, about), *_lines(name, run), *more)
     if run.last_error is not None:
-        run.last_error.add_note(f"It is the last of {run.errors.total():,} errors.")
+        run.last_error.add_note(f"This was the last of {run.errors.total():,} errors.")
         raise run.last_error
 
 

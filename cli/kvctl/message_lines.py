@@ -42,7 +42,7 @@ def parse(fields: Fields) -> OutgoingMessage:
         raise BadLineError(f"`type` is {kind!r}, not one of {', '.join(ContentType).upper()}") from None
     to, group = fields.identifier("to", ""), fields.identifier("group", "")
     if (to == "") == (group == ""):
-        raise BadLineError("it needs `to` or `group`, and not both")
+        raise BadLineError("exactly one of `to` and `group` is required")
     if not (message_id := fields.identifier("id")):
         raise BadLineError("`id` is empty, so the message could not be deduplicated")
     return OutgoingMessage(

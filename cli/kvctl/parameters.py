@@ -40,7 +40,7 @@ class _File(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if value == "":
-            self.fail("the name of the file is empty.", param, ctx)
+            self.fail("the file name is empty.", param, ctx)
         return super().convert(value, param, ctx)
 
 
@@ -88,5 +88,6 @@ operations_option = click.option(
     type=click.IntRange(0, 1_000_000),
     default=0,
     metavar="N",
-    help="How many each may ask of each node, but for what frees room; 0: any number.",
+    help="Rate limit per caller and node, in operations per second. Operations that free space are "
+    "exempt (default: 0, unlimited).",
 )

@@ -23,8 +23,8 @@ def consistency_option(command: Callable[..., None]) -> Callable[..., None]:
         type=click.Choice(["linearizable", "at-least", "stale"]),
         default="linearizable",
         show_default=True,
-        help="linearizable sees every acknowledged write; at-least waits for --min-revision on any "
-        "node, without a leader; stale never waits.",
+        help="Read consistency: linearizable sees every acknowledged write; at-least waits for "
+        "--min-revision on any node and needs no leader; stale never waits and may return old data.",
     )
     @click.option(
         "--min-revision",
@@ -43,7 +43,7 @@ def _consistency(level: str, min_revision: int | None) -> Consistency:
     from kvraft.client import LINEARIZABLE, STALE, AtLeast
 
     if (level == "at-least") != (min_revision is not None):
-        raise click.UsageError("--consistency at-least and --min-revision REVISION go together")
+        raise click.UsageError("--consistency at-least and --min-revision REVISION must be used together")
     if min_revision is not None:
         return AtLeast(min_revision)
     return STALE if level == "stale" else LINEARIZABLE

@@ -93,7 +93,7 @@ class _Root(CommandGroup):
 )
 @click.version_option(described(), message="%(prog)s %(version)s")
 def kvctl() -> None:
-    """Read, write and watch over a kvraft cluster.
+    """Command-line client for a kvraft cluster.
 
     \b
     kvctl put greeting hello
@@ -103,18 +103,18 @@ def kvctl() -> None:
 
     \b
     Exit codes:
-      0    done
-      1    what it is about does not exist (or does, where it should not), or a comparison did not hold
-      2    the command line or the request is wrong, or a file cannot be read or written
-      3    unavailable: the cluster could not do it in time; nothing was changed
-      4    outcome unknown: a write may have been applied; read before writing again
-      5    refused by a limit: overloaded, out of space, too large; nothing was changed
-      6    internal: a node or kvctl failed in a way it should not
-      7    a command that watch --exec ran failed
-      8    the lock or the leadership was lost
-      9    the actor may not do it; nothing was changed
-      129  the terminal was closed (SIGHUP)
-      130  interrupted by Ctrl-C
-      141  nobody reads the output any more
-      143  ended by SIGTERM
+      0    success
+      1    not found, already exists, or a comparison or verification failed
+      2    invalid usage or request, or a file cannot be read or written
+      3    cluster unavailable; the write was not applied
+      4    outcome unknown; the write may have been applied, so read before retrying
+      5    limit exceeded (overload, disk space, size); the write was not applied
+      6    internal error in a node or in kvctl
+      7    the command run by watch --exec or rolling-restart failed
+      8    lock or leadership lost
+      9    permission denied; the write was not applied
+      129  terminal closed (SIGHUP)
+      130  interrupted by Ctrl-C (SIGINT)
+      141  stdout closed (broken pipe)
+      143  terminated by SIGTERM
     """

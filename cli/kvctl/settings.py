@@ -72,7 +72,7 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
             metavar="HOST:PORT,...",
             type=TEXT,
             variable="KVRAFT_ENDPOINTS",
-            help="Nodes of the cluster, some or all.  [default: 127.0.0.1:7001]",
+            help="Client addresses of some or all nodes.  [default: 127.0.0.1:7001]",
         ),
         *(
             option(
@@ -90,14 +90,14 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
             "timeout_s",
             metavar="SECONDS",
             type=TIMEOUT,
-            help="What a call may take, repetitions included.  [default: 5]",
+            help="Timeout per request in seconds, including retries.  [default: 5]",
         ),
         option(
             "-o",
             "--output",
             "output",
             type=click.Choice(["table", "json"], case_sensitive=False),
-            help="Text for people, or JSON for scripts.  [default: table]",
+            help="Output format: text tables, or JSON for scripts.  [default: table]",
         ),
         # As etcdctl calls them.
         option("-w", "--write-out", "output", type=click.Choice(["table", "simple", "json"]), is_hidden=True),
@@ -108,7 +108,7 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
             is_flag=True,
             flag_value=True,
             type=bool,
-            help="Keys and values are hexadecimal, typed and printed.",
+            help="Use hexadecimal for keys and values in arguments and output.",
         ),
     ]
 
@@ -124,10 +124,10 @@ def said_in(typed: Sequence[str]) -> Settings:
 
 
 _FILES = {
-    "ca": "Authority of the nodes: links are encrypted.",
-    "cert": "Certificate that kvctl shows.",
-    "key": "Its key.",
-    "token": "The token that says who calls.",
+    "ca": "CA certificate for verifying the nodes. Enables TLS.",
+    "cert": "Client certificate for mTLS.",
+    "key": "Private key for --cert-file.",
+    "token": "File containing the authentication token.",
 }
 
 
@@ -157,7 +157,7 @@ class Command(click.Command):
                 parameter.type = TEXT
             elif isinstance(parameter.type, click.Choice):
                 parameter.type.case_sensitive = False
-        self.epilog = "The global options of 'kvctl --help' may come before or after the command."
+        self.epilog = "Global options (see 'kvctl --help') are accepted before or after the command."
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         with hinting(ctx):

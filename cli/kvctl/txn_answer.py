@@ -77,7 +77,7 @@ def _object(operation: TxnOperation, result: TxnOperationResult) -> dict[str, An
         case Txn(), TxnResult():
             return {"txn": answer_object(operation, result)}
         case _:
-            raise AssertionError(f"{operation} was answered by {result}")
+            raise AssertionError(f"{operation} returned an unexpected result: {result}")
 
 
 def _key(kv: KeyValue) -> dict[str, Any]:
@@ -111,4 +111,4 @@ def _rows(operation: TxnOperation, result: TxnOperationResult, *, hexadecimal: b
             for each in kvs:
                 yield ["", shown(each.key), shown(each.value)]
         case _:
-            raise AssertionError(f"{operation} was answered by {result}")
+            raise AssertionError(f"{operation} returned an unexpected result: {result}")

@@ -45,7 +45,7 @@ def parse_json(text: str) -> Txn:
     except json.JSONDecodeError as error:
         raise click.UsageError(f"line {error.lineno}, column {error.colno}: {error.msg}") from None
     except (ValueError, RecursionError):
-        raise click.UsageError("a number has too many digits, or too much lies inside each other") from None
+        raise click.UsageError("a number has too many digits, or the JSON is nested too deeply") from None
 
 
 class _Object:
@@ -108,7 +108,7 @@ class _Object:
         if prefix is None:
             return bounds
         if bounds != KeyRange():
-            raise self.error("prefix", "is given together with start or end")
+            raise self.error("prefix", "cannot be combined with start or end")
         return KeyRange.prefix(prefix)
 
     def objects(self, name: str, make: Callable[[_Object], ItemT]) -> list[ItemT]:
@@ -124,7 +124,7 @@ class _Object:
     def end(self) -> None:
         """Nothing may be left."""
         for name in self._fields:
-            raise self.error(name, "is not known")
+            raise self.error(name, "is not a known field")
 
 
 _KINDS: dict[type[Any], str] = {int: "number", bool: "true or false", str: "string", list: "array"}
@@ -132,7 +132,7 @@ _KINDS: dict[type[Any], str] = {int: "number", bool: "true or false", str: "stri
 
 def _txn(txn: _Object) -> Txn:
     if txn.path.count("txn") == _DEPTH_MAX:
-        raise txn.error("", f"is too deep: at most {_DEPTH_MAX} transactions are inside each other")
+        raise txn.error("", f"is too deep: transactions can be nested at most {_DEPTH_MAX} levels")
     parsed = Txn(
         compare=txn.objects("compare", _compare),
         success=txn.objects("success", _operation),
@@ -147,11 +147,11 @@ def _compare(fields: _Object) -> Compare:
     target = fields.keys() if key is None else key
     relation = fields.take("relation", str, "=")
     if relation not in _RELATIONS:
-        raise fields.error("relation", "is none of =, !=, < and >")
+        raise fields.error("relation", "must be =, !=, < or >")
     compare: Compare
     if fields.has("exists"):
         if isinstance(target, KeyRange) or relation != "=":
-            raise fields.error("exists", "is of a key, and has no relation")
+            raise fields.error("exists", "requires a single key and takes no relation")
         exists = fields.take("exists", bool, True)
         compare = Compare.exists(target) if exists else Compare.missing(target)
     elif (value := fields.data("value")) is not None:
@@ -159,7 +159,9 @@ def _compare(fields: _Object) -> Compare:
     else:
         operand = next(filter(fields.has, _NUMBERS), None)
         if operand is None:
-            raise fields.error("", f"compares nothing: give one of value, exists, {', '.join(_NUMBERS)}")
+            raise fields.error(
+                "", f"has no comparison target: specify one of value, exists, {', '.join(_NUMBERS)}"
+            )
         compare = relate(_NUMBERS[operand](target), relation, fields.number(operand))
     fields.end()
     return compare

@@ -59,7 +59,7 @@ def parse_text(text: str, *, hexadecimal: bool) -> Txn:
             blocks.append([])
             continue
         if len(blocks) > 3:
-            raise line.error("a transaction has three blocks, this would be a fourth")
+            raise line.error("unexpected fourth block; a transaction has at most three")
         blocks[-1].append(line)
     compare, success, failure = [*blocks, *no_more][:3]
     return Txn(
@@ -115,7 +115,7 @@ class _Line:
         """Returns a whole number, in quotes or not."""
         text = self._string(what, _WORD)
         if not (text.isascii() and text.isdigit()):
-            raise self.error(f"expected {what}, and {text!r} is no whole number")
+            raise self.error(f"expected {what}, but {text!r} is not an integer")
         if len(text) > _DIGITS_MAX or int(text) >= 1 << 64:
             raise self.error(f"{what} is too large")
         return int(text)
@@ -123,7 +123,7 @@ class _Line:
     def end(self) -> None:
         if not self.at_end:
             self._start = self._column
-            raise self.error(f"{self._text[self._column :]!r} is too much")
+            raise self.error(f"unexpected trailing text {self._text[self._column :]!r}")
 
     def _skip(self) -> None:
         space = _SPACE.match(self._text, self._column)
@@ -138,7 +138,7 @@ class _Line:
         if (bare := self.take(word)) is not None:
             return bare.group()
         if self._text[self._column : self._column + 1] in ('"', "'"):
-            raise self.error("a quote without an end")
+            raise self.error("unterminated quote")
         raise self.error(f"expected {what}")
 
     def _unescaped(self, text: str) -> str:
@@ -147,7 +147,7 @@ class _Line:
             if len(code) == 3:
                 return bytes.fromhex(code[1:].decode())
             if code not in _ESCAPES:
-                raise self.error(f"{os.fsdecode(escape[0])} is no escape; a backslash is \\\\")
+                raise self.error(f"invalid escape {os.fsdecode(escape[0])}; write a backslash as \\\\")
             return _ESCAPES[code]
 
         return os.fsdecode(_ESCAPE.sub(replace, os.fsencode(text)))
@@ -157,7 +157,7 @@ def _compare(line: _Line) -> Compare:
     name = line.expect(_NAME, 'a comparison, such as version("key") = "0"')
     if name not in {*_NUMBERS, "value", "exists", "missing"}:
         raise line.error(
-            f"{name} cannot be compared; version, create, mod, lease, value, exists, missing can"
+            f"unknown comparison {name}; use version, create, mod, lease, value, exists or missing"
         )
     line.expect(_OPEN, '("key")')
     key = line.data("a key", _WORD_IN_PARENTHESES)
@@ -193,7 +193,7 @@ def relate(side: Side[OperandT], relation: str, operand: OperandT) -> Compare:
 def _request(line: _Line) -> TxnOperation:
     name = line.expect(_NAME, "put, get or del")
     if name not in _OPTIONS:
-        raise line.error(f"{name} is no request; put, get and del are")
+        raise line.error(f"unknown request {name}; use put, get or del")
     key = line.data("a key")
     value = line.data("a value") if name == "put" else b""
     options: dict[str, int] = {}
@@ -203,13 +203,13 @@ def _request(line: _Line) -> TxnOperation:
         options[option.group()] = line.number("a number") if option.group() in _WITH_NUMBER else 1
     line.end()
     if "--limit" in options and "--prefix" not in options:
-        raise line.error("--limit is of --prefix")
+        raise line.error("--limit requires --prefix")
     previous, limit = "--print-previous" in options, options.get("--limit", 0)
     if name == "put":
         return Put(key, value, options.get("--lease", 0), previous)
     if "--prefix" not in options:
         return Get(key) if name == "get" else Delete(key, previous)
     if previous:
-        raise line.error("--print-previous is of a single key")
+        raise line.error("--print-previous cannot be combined with --prefix")
     keys = KeyRange.prefix(key)
     return Range(keys, limit) if name == "get" else DeleteRange(keys, limit)

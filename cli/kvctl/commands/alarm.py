@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def alarm() -> None:
-    """Show what is wrong with the cluster.
+    """Show cluster alarms.
 
-    An alarm says what to do about it, and ends by itself when that is done: there is nothing to disarm.
+    Each alarm includes a remedy and clears automatically when its cause is resolved.
 
     \b
     kvctl alarm list
@@ -33,10 +33,11 @@ def _line(each: Alarm) -> str:
 @alarm.command("list", cls=Command)
 @pass_settings
 def list_(settings: Settings) -> None:
-    """Show what is wrong now, since when, and what to do.
+    """List active alarms, oldest first.
 
-    All of --endpoints are asked; name all nodes, since some things only the leader sees. The exit code is 0
-    whether or not there are alarms; 'kvctl status --check' is for scripts that watch.
+    Queries every endpoint and merges duplicate alarms. List all nodes in --endpoints, because only the leader
+    detects some conditions. Active alarms do not affect the exit code; use 'kvctl status --check' for
+    monitoring.
 
     \b
     kvctl alarm list
@@ -46,4 +47,4 @@ def list_(settings: Settings) -> None:
         alarms = client.cluster.alarms()
     show_each(settings, alarms, _line)
     if not alarms and not settings.as_json:
-        print_note("nothing is wrong")
+        print_note("no active alarms")

@@ -29,16 +29,24 @@ _COLUMNS: Columns[AuditEntry] = {
     "ABOUT": lambda each: each.subject or each.user_id_sha256.hex()[:16],
     "NOTE": lambda each: each.note,
 }
-_USER = click.option("--user", "user_id", metavar="USER", help="Only entries about this user.")
-_LIMIT = click.option("--limit", type=POSITIVE, default=100, show_default=True, metavar="N", help="Entries.")
+_USER = click.option("--user", "user_id", metavar="USER", help="Show only entries about this user.")
+_LIMIT = click.option(
+    "--limit",
+    type=POSITIVE,
+    default=100,
+    show_default=True,
+    metavar="N",
+    help="Maximum number of entries to show.",
+)
 
 
 @click.group(cls=CommandGroup)
 def audit() -> None:
-    """See who exported and erased users, changed rights, and operated the cluster.
+    """List, export and verify the audit log.
 
-    Each entry has the hash of the one before it, so that none can be changed or left out unseen. The last
-    100,000 are kept.
+    The audit log records user exports and erasures, permission changes and cluster administration. Each entry
+    contains the hash of the previous one, so modified or missing entries are detectable. The cluster retains
+    the last 100,000 entries.
 
     \b
     kvctl audit list
@@ -52,9 +60,9 @@ def audit() -> None:
 @_LIMIT
 @pass_settings
 def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
-    """List entries, newest first.
+    """List audit entries, newest first.
 
-    Of a user they keep only the SHA-256 of the id, with which --user compares.
+    Entries store only the SHA-256 hash of a user ID. --user hashes its argument to find them.
 
     \b
     kvctl audit list --user alice
@@ -67,7 +75,9 @@ def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
 @_LIMIT
 @pass_settings
 def user_audit(settings: Settings, *, user_id: str | None, limit: int) -> None:
-    """Like 'kvctl audit list', with the name and the columns of 0.1.0.
+    """List audit entries in the format of version 0.1.0.
+
+    This is a compatibility alias for 'kvctl audit list'.
 
     \b
     kvctl user audit --user alice
@@ -93,10 +103,16 @@ def _newest(settings: Settings, user_id: str | None, limit: int) -> list[AuditEn
 
 
 @audit.command(cls=Command)
-@click.option("--since", type=int, default=0, metavar="REVISION", help="Only entries after it.")
+@click.option(
+    "--since",
+    type=int,
+    default=0,
+    metavar="REVISION",
+    help="Export only entries after this revision (default: all).",
+)
 @pass_settings
 def export(settings: Settings, *, since: int) -> None:
-    """Print entries as JSON lines, oldest first, to be kept elsewhere.
+    """Print audit entries as JSON Lines, oldest first.
 
     \b
     kvctl audit export --since 1234 >> audit.jsonl
@@ -110,10 +126,11 @@ def export(settings: Settings, *, since: int) -> None:
 @click.argument("file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @pass_settings
 def verify(settings: Settings, *, file: Path | None) -> None:
-    """Check that no entry was changed or left out.
+    """Verify the hash chain of the audit log.
 
-    With a FILE of 'kvctl audit export', also that the cluster still has what was exported. The exit code is 1
-    if not. What nobody has exported can be replaced as a whole by whoever has all nodes: export it regularly.
+    With a FILE written by 'kvctl audit export', also checks the cluster's log against the exported entries.
+    Exits with code 1 if an entry is modified or missing. Export regularly: anyone who controls all nodes can
+    rewrite entries that have not been exported.
 
     \b
     kvctl audit verify audit.jsonl
@@ -124,7 +141,7 @@ def verify(settings: Settings, *, file: Path | None) -> None:
         entries = _after(client, 0)
     broken = first_broken(entries) or (_missing(entries, file) if file is not None else None)
     if broken is not None:
-        click.echo(f"entry {broken} was changed, or the one before it is not there", err=True)
+        click.echo(f"entry {broken} was modified, or the previous entry is missing", err=True)
         raise click.exceptions.Exit(1)
     newest = entries[-1] if entries else None
     summary = {
@@ -132,7 +149,7 @@ def verify(settings: Settings, *, file: Path | None) -> None:
         "revision": newest.revision if newest else 0,
         "sha256": newest.sha256.hex() if newest else "",
     }
-    show(settings, summary, f"{len(entries)} entries are as they were; the newest is {summary['sha256']}")
+    show(settings, summary, f"{len(entries)} entries verified; the newest is {summary['sha256']}")
 
 
 def _after(client: SyncClient, revision: int) -> Sequence[AuditEntry]:
@@ -155,7 +172,9 @@ def _missing(entries: Sequence[AuditEntry], file: Path) -> int | None:
             exported = json.loads(line)
             revision, sha256 = int(exported["revision"]), str(exported["sha256"]).lower()
         except (ValueError, TypeError, KeyError, RecursionError):
-            raise click.UsageError(f"line {number} of {file} is none of 'kvctl audit export'") from None
+            raise click.UsageError(
+                f"line {number} of {file} is not an entry written by 'kvctl audit export'"
+            ) from None
         if revision >= oldest and hashes.get(revision) != sha256:
             return revision
     return None

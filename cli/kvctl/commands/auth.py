@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def auth() -> None:
-    """Let rights count, or not, and see what you may do.
+    """Enable or disable RBAC; show your permissions.
 
     \b
     kvctl principal set root admin
@@ -30,17 +30,17 @@ def auth() -> None:
 @auth.command(cls=Command)
 @pass_settings
 def whoami(settings: Settings) -> None:
-    """Show as whom you call, and what your roles grant.
+    """Show your principal, roles and permissions.
 
     \b
     kvctl auth whoami
     """
     with connect(settings) as client:
         found = client.auth.who_am_i()
-    name = found.principal or "nobody in particular"
+    name = found.principal or "anonymous"
     text = f"{name} ({', '.join(found.roles) or 'no roles'})" if found.principal else name
     if not found.enabled:
-        text += "; rights do not count: everybody may do everything"
+        text += "; auth is disabled: every client has full access"
     show(settings, found, text, *map(str, found.grants))
 
 
@@ -48,7 +48,9 @@ def whoami(settings: Settings) -> None:
 @click.argument("grant", type=GrantType())
 @pass_settings
 def can_i(settings: Settings, *, grant: Grant) -> None:
-    """Ask whether you may do something, in the words of 'kvctl role set'. The exit code is 1 if not.
+    """Check whether you have a permission.
+
+    See 'kvctl role --help' for the grant syntax. Exits with code 1 if you lack the permission.
 
     \b
     kvctl auth can-i write:keys:config/
@@ -63,25 +65,27 @@ def can_i(settings: Settings, *, grant: Grant) -> None:
 @auth.command(cls=Command)
 @pass_settings
 def enable(settings: Settings) -> None:
-    """Let rights count from now on.
+    """Enable authentication and RBAC.
 
-    It is refused as long as no token is valid that may change them: nobody could come in any more. Streams
-    that are open learn of it within a second.
+    To prevent a lockout, this fails unless a valid token with permission to administer auth exists. The
+    change applies to open streams within 1 second.
 
     \b
     kvctl auth enable
     """
     with connect(settings) as client:
-        show(settings, client.auth.enable(), "rights count")
+        show(settings, client.auth.enable(), "auth is enabled")
 
 
 @auth.command(cls=Command)
 @pass_settings
 def disable(settings: Settings) -> None:
-    """Let everybody do everything who reaches a node. Roles, principals and tokens stay.
+    """Disable authentication and RBAC.
+
+    Every client that can connect gets full access. Roles, principals and tokens are preserved.
 
     \b
     kvctl auth disable
     """
     with connect(settings) as client:
-        show(settings, client.auth.disable(), "everybody may do everything")
+        show(settings, client.auth.disable(), "auth is disabled: every client has full access")

@@ -26,7 +26,8 @@ _KEY = click.option(
     "--encryption-key",
     type=FILE_THAT_EXISTS,
     metavar="FILE",
-    help="A file of 32 random bytes or more; keep it elsewhere than the backup.",
+    help="Key file that encrypts or decrypts the backup: at least 32 random bytes. Store it "
+    "separately from the backup.",
 )
 _FILE = click.argument("file", type=FILE_THAT_EXISTS)
 STDOUT = Path("-")
@@ -34,9 +35,9 @@ STDOUT = Path("-")
 
 @click.group(cls=CommandGroup)
 def backup() -> None:
-    """Save the whole state of a cluster, and check what was saved.
+    """Create, verify and inspect backups.
 
-    'kvraft restore' makes a cluster of it.
+    Use 'kvraft restore' to create a cluster from a backup.
 
     \b
     kvctl backup create monday.kvraft
@@ -49,11 +50,13 @@ def backup() -> None:
 @_KEY
 @pass_settings
 def create(settings: Settings, *, file: Path, encryption_key: Path | None) -> None:
-    """Write everything that is stored, of one revision, into FILE (-: to stdout).
+    """Write a backup of the whole cluster state to FILE.
 
-    Every write that was acknowledged before is in it. The cluster serves meanwhile; to spare the leader, name
-    another node in --endpoints. A FILE is there when it is whole, is then read again and checked, and can be
-    read by you alone.
+    The backup is a snapshot at one revision and includes every previously acknowledged write. The cluster
+    stays available; to avoid load on the leader, give a follower in --endpoints.
+
+    FILE appears only when complete, is readable only by its owner, and is verified after writing. Use - for
+    stdout.
 
     \b
     kvctl backup create monday.kvraft
@@ -85,9 +88,10 @@ def create(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
 @_KEY
 @pass_settings
 def verify(settings: Settings, *, file: Path, encryption_key: Path | None) -> None:
-    """Read a whole backup and compare it with its checksums and the digest of the state.
+    """Verify a backup's checksums and state digest.
 
-    No cluster is asked. The exit code is 1 if it is damaged, cut off, or of another key.
+    Reads the whole file and needs no cluster. Exits with code 1 if the file is corrupt, truncated, encrypted
+    with a different key, or not a backup.
 
     \b
     kvctl backup verify monday.kvraft
@@ -102,7 +106,9 @@ def verify(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
 @_KEY
 @pass_settings
 def show_(settings: Settings, *, file: Path, encryption_key: Path | None) -> None:
-    """Show whose backup it is, and of when, without reading it all.
+    """Show a backup's cluster, revision and creation time.
+
+    Reads only the start and end of the file and needs no cluster.
 
     \b
     kvctl backup show monday.kvraft

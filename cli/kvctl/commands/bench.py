@@ -68,7 +68,7 @@ def _options(command: CommandT) -> CommandT:
             default=32,
             show_default=True,
             metavar="BYTES",
-            help="Of each key, the prefix included.",
+            help="Key size in bytes, including the prefix.",
         ),
         click.option(
             "--value-size",
@@ -76,14 +76,14 @@ def _options(command: CommandT) -> CommandT:
             default=256,
             show_default=True,
             metavar="BYTES",
-            help="Of each value.",
+            help="Size of each random value in bytes.",
         ),
         click.option(
             "--prefix",
             type=BYTES,
             default="kvctl-bench/",
             show_default=True,
-            help="The keys are below it, under a name of this run.",
+            help="Key prefix. Each run writes under its own subprefix and leaves existing keys untouched.",
         ),
         click.option("--keep", is_flag=True, help="Do not delete the keys at the end."),
     ]
@@ -94,11 +94,10 @@ def _options(command: CommandT) -> CommandT:
 
 @click.group(cls=CommandGroup)
 def bench() -> None:
-    """Measure how fast the cluster answers.
+    """Measure throughput and latency.
 
-    Prints how many calls a second were answered, how long they took and, at the end, deletes the keys that
-    it wrote. Ctrl-C ends it early and prints what was measured until then. The exit code is 0 if every call
-    succeeded, otherwise that of the last error.
+    Prints throughput, latency percentiles and a histogram, then deletes the keys it wrote. Ctrl-C stops the
+    run and prints the results so far. If any request fails, the exit code is that of the last error.
 
     \b
     kvctl bench put --callers 100 --count 1000
@@ -110,7 +109,9 @@ def bench() -> None:
 @_options
 @pass_settings
 def put(settings: Settings, /, **options: Any) -> None:
-    """Store values.
+    """Benchmark writes.
+
+    Cycles through up to 10,000 keys, holding at most 64 MiB of values.
 
     \b
     kvctl bench put --count 1000
@@ -122,7 +123,9 @@ def put(settings: Settings, /, **options: Any) -> None:
 @_options
 @pass_settings
 def get(settings: Settings, /, **options: Any) -> None:
-    """Read keys, linearizably, that were written before the clock starts.
+    """Benchmark linearizable reads.
+
+    The keys are written before the measurement starts.
 
     \b
     kvctl bench get --callers 100 --count 1000
@@ -134,7 +137,9 @@ def get(settings: Settings, /, **options: Any) -> None:
 @_options
 @pass_settings
 def txn(settings: Settings, /, **options: Any) -> None:
-    """Do transactions: store a value, and first read what was there if the key exists.
+    """Benchmark transactions.
+
+    Each transaction reads a key if it exists, then writes it.
 
     \b
     kvctl bench txn --count 1000
@@ -146,9 +151,10 @@ def txn(settings: Settings, /, **options: Any) -> None:
 @_options
 @pass_settings
 def watch(settings: Settings, /, **options: Any) -> None:
-    """Watch the same keys many times: the time from a put to each of its events.
+    """Benchmark the latency from a put to its watch events.
 
-    One writer puts the next value when every watch has had the last one. --count is the number of puts.
+    All watchers watch the same keys. One writer sends the next put after every watcher has received the
+    previous one. --count is the number of puts; the reported count is the number of events.
 
     \b
     kvctl bench watch --callers 100 --count 10
@@ -175,7 +181,7 @@ def _bench(
     run = Run.planned(callers, count, seconds)
     own = from_typed(prefix, hexadecimal=settings.hex) + secrets.token_hex(4).encode() + b"/"
     if key_size < len(own) + NUMBER_BYTES:
-        raise click.UsageError(f"with this prefix --key-size is at least {len(own) + NUMBER_BYTES}")
+        raise click.UsageError(f"--key-size must be at least {len(own) + NUMBER_BYTES} with this prefix")
     keys = Keys(
         count=min(KEYS_MAX, max(1, STATE_BYTES_MAX // value_size), count or KEYS_MAX),
         key_bytes=key_size,
@@ -212,7 +218,9 @@ async def _delete(client: Client, keys: Keys) -> None:
         while (await client.kv.delete_range(KeyRange.prefix(keys.prefix))).more:
             pass
     except KvraftError as error:
-        error.add_note(f"Keys may be left: kvctl --hex del --prefix {keys.prefix.hex()}")
+        error.add_note(
+            f"Benchmark keys may remain. To delete them: kvctl --hex del --prefix {keys.prefix.hex()}"
+        )
         raise
 
 

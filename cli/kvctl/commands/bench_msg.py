@@ -30,17 +30,17 @@ DEVICE = "bench"
     default=256,
     show_default=True,
     metavar="BYTES",
-    help="Of each message.",
+    help="Message payload size in bytes.",
 )
 @pass_settings
 def msg(
     settings: Settings, *, callers: int, count: int | None, seconds: float | None, size_bytes: int
 ) -> None:
-    """Send messages: the time from the beginning of a send until the recipient's device has the message.
+    """Benchmark message latency from send to delivery.
 
-    Each caller has a recipient of its own, and sends the next message when the last has arrived. The
-    recipients are the users kvctl-bench-0, kvctl-bench-1 and so on; they are registered at the first run and
-    stay, with empty queues.
+    Each caller has its own recipient with one connected device, and sends the next message after the previous
+    one arrives. The first run registers the users kvctl-bench-0, kvctl-bench-1 and so on. They remain
+    afterwards, with empty queues.
 
     \b
     kvctl bench msg --callers 10 --count 100

@@ -20,15 +20,15 @@ from kvctl.settings import Command, Settings, pass_settings
     type=REVISION,
     required=True,
     metavar="REVISION",
-    help="The revision that must have written the key last; 0: the key must not exist.",
+    help="Expected modification revision of the key (0: the key must not exist).",
 )
 @click.option("--delete", is_flag=True, help="Delete the key instead of storing a value.")
 @pass_settings
 def cas(settings: Settings, *, key: str, value: str | None, expect: int, delete: bool) -> None:
-    """Compare and set: store a value only if nobody wrote the key in between.
+    """Compare-and-swap: write a key only if it is unchanged.
 
-    'kvctl get KEY --metadata' shows the revision to expect under MODIFIED. If the key is at another
-    one, nothing is changed and the exit code is 1.
+    If the key's modification revision differs from --expect, nothing changes and the exit code is 1. 'kvctl
+    get KEY --metadata' shows that revision under MODIFIED; in JSON it is mod_revision.
 
     \b
     kvctl cas lock --expect 0 me
@@ -36,7 +36,7 @@ def cas(settings: Settings, *, key: str, value: str | None, expect: int, delete:
     kvctl cas lock --expect 18 --delete
     """
     if (value is None) != delete:
-        raise click.UsageError("give one of VALUE and --delete")
+        raise click.UsageError("specify exactly one of VALUE and --delete")
     name = from_typed(key, hexadecimal=settings.hex)
     with connect(settings) as client:
         if value is None:
@@ -51,6 +51,4 @@ def cas(settings: Settings, *, key: str, value: str | None, expect: int, delete:
     shown = to_cell(name, hexadecimal=settings.hex)
     found = f"is at revision {result.current.mod_revision}" if result.current else "does not exist"
     expected = f"revision {expect}" if expect else "no such key"
-    say_no(
-        settings, f"nothing was changed: {shown} {found}, expected was {expected}", reason="COMPARE_FAILED"
-    )
+    say_no(settings, f"nothing was changed: {shown} {found}, expected {expected}", reason="COMPARE_FAILED")

@@ -28,10 +28,11 @@ if TYPE_CHECKING:
 )
 @pass_settings
 def check(settings: Settings, *, max_findings: int) -> None:
-    """Look at every row of user data for broken laws.
+    """Check the integrity of user data.
 
-    Counters of queues, references between rows, shared bodies, indexes: of one revision, on the node that
-    answers. One finding a line; the exit code is 1 if there is one. None is expected, ever: report it.
+    Verifies queue counters, references between rows, shared message bodies and indexes in a read snapshot on
+    one node. Prints one line per violated invariant and exits with code 1 if there are any. A violation is
+    never expected; please report it as a bug.
 
     \b
     kvctl check -o json | jq .law
@@ -46,10 +47,12 @@ def check(settings: Settings, *, max_findings: int) -> None:
                 show(settings, finding, f"{finding.law}  {finding.subject}: {finding.detail}")
             tell(step.checked_rows / max(1, step.total_rows), f"{step.checked_rows:,} rows")
     if last is None or not last.done:
-        raise Failure("the check ended early; ask again", exit_code=ExitCode.INTERNAL, reason="INCOMPLETE")
+        raise Failure(
+            "the check was interrupted; run it again", exit_code=ExitCode.INTERNAL, reason="INCOMPLETE"
+        )
     if found:
         raise Failure(
             f"{found} findings in {last.checked_rows} rows", exit_code=ExitCode.NOT_FOUND, reason="FINDINGS"
         )
     if not settings.as_json:
-        print_line(f"{last.checked_rows} rows at revision {last.header.revision}, nothing wrong")
+        print_line(f"{last.checked_rows} rows at revision {last.header.revision}, no violations")

@@ -20,11 +20,13 @@ _LOOK_S = 0.2
 @click.argument("member_id", metavar="ID", type=POSITIVE)
 @pass_settings
 def compact(settings: Settings, *, member_id: int) -> None:
-    """Give back the disk that deleted data has taken on a node.
+    """Shrink a node's state file to reclaim disk space.
 
-    What is deleted leaves room for what comes, and no other program can have it. The node copies its state
-    into a smaller file, for which there must be room beside the old one, and serves meanwhile. 'kvctl status'
-    tells what is worth it: STATE is much less than FILE.
+    A node reuses the space of deleted data but does not return it to the file system. This command makes the
+    node copy its state into a smaller file, and waits for completion. The node keeps serving requests. Exits
+    with code 5 (NO_SPACE) if the disk cannot hold the copy.
+
+    Compaction is useful when 'kvctl status' shows STATE much smaller than FILE.
 
     \b
     kvctl compact 2
@@ -41,5 +43,5 @@ def compact(settings: Settings, *, member_id: int) -> None:
         "previous_file_bytes": before.state_file_bytes,
         "state_file_bytes": status.state_file_bytes,
     }
-    sizes = f"{before.state_file_bytes / 1e6:,.1f} MB, is {status.state_file_bytes / 1e6:,.1f} MB"
-    show(settings, answer, f"the state of node {member_id} was {sizes}")
+    sizes = f"{before.state_file_bytes / 1e6:,.1f} MB to {status.state_file_bytes / 1e6:,.1f} MB"
+    show(settings, answer, f"compacted the state file of node {member_id} from {sizes}")

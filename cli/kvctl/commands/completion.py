@@ -13,7 +13,7 @@ from kvctl.settings import Command
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print the script that makes a shell complete kvctl.
+    """Print a shell completion script.
 
     \b
     source <(kvctl completion bash)                 # in ~/.bashrc

@@ -52,7 +52,9 @@ def _time(_context: click.Context, _option: click.Parameter, text: str | None) -
     try:
         time = datetime.fromisoformat(text)
     except ValueError:
-        raise click.BadParameter(f"{text!r} is no time like 2030-01-31T12:00:00Z") from None
+        raise click.BadParameter(
+            f"{text!r} is not a valid time; use the format 2030-01-31T12:00:00Z"
+        ) from None
     if time.tzinfo is None:
         raise click.BadParameter(f"{text!r} has no time zone; write {text}Z for UTC")
     return time
@@ -60,10 +62,10 @@ def _time(_context: click.Context, _option: click.Parameter, text: str | None) -
 
 @click.group(cls=CommandGroup)
 def contact() -> None:
-    """Keep a user's contacts and block list.
+    """Manage a user's contacts and block list.
 
-    Contacts are for the user's own devices, which synchronise their copies. The block list decides what is
-    queued for the user.
+    A user's devices synchronize their local copies of the contacts. The block list controls which messages
+    are queued for the user.
 
     \b
     kvctl contact set alice bob --name Bob --favorite
@@ -76,12 +78,22 @@ def contact() -> None:
 @contact.command("set", cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("contact_id", metavar="CONTACT")
-@click.option("--name", metavar="TEXT", help="What the user calls them.")
-@click.option("--favorite/--no-favorite", default=None, help="Whether they are a favorite.")
-@click.option("--mute-until", callback=_time, metavar="TIME", help="Such as 2030-01-31T12:00:00Z.")
-@click.option("--unmute", is_flag=True, help="Not muted any more.")
-@click.option("--data", type=BYTES, metavar="DATA", help="Opaque, for the application.")
-@click.option("--etag", default="", metavar="ETAG", help="Only if this is its etag; 0: if there is none.")
+@click.option("--name", metavar="TEXT", help="Display name of the contact.")
+@click.option("--favorite/--no-favorite", default=None, help="Mark or unmark the contact as a favorite.")
+@click.option(
+    "--mute-until",
+    callback=_time,
+    metavar="TIME",
+    help="Mute the contact until this time, such as 2030-01-31T12:00:00Z.",
+)
+@click.option("--unmute", is_flag=True, help="Unmute the contact.")
+@click.option("--data", type=BYTES, metavar="DATA", help="Opaque application data to store with the contact.")
+@click.option(
+    "--etag",
+    default="",
+    metavar="ETAG",
+    help="Update only if the contact has this etag (0: the contact must not exist).",
+)
 @pass_settings
 def set_(
     settings: Settings,
@@ -95,9 +107,9 @@ def set_(
     data: str | None,
     etag: str,
 ) -> None:
-    """Create or change a contact; what is not given stays.
+    """Create or update a contact.
 
-    The exit code is 1 if the etag is another one, or if the user has no device.
+    Omitted fields are unchanged. Exits with code 1 if the etag does not match or the user has no device.
 
     \b
     kvctl contact set alice bob --name Bob --favorite
@@ -105,9 +117,9 @@ def set_(
     from kvraft.client import KEEP, ContactUpdate
 
     if unmute and mute_until is not None:
-        raise click.UsageError("--mute-until and --unmute exclude each other")
+        raise click.UsageError("--mute-until and --unmute are mutually exclusive")
     if not unmute and all(given is None for given in (name, favorite, mute_until, data)):
-        raise click.UsageError("nothing is to be set; give --name, --favorite, --mute-until or --data")
+        raise click.UsageError("nothing to update; specify --name, --favorite, --mute-until or --data")
     update = ContactUpdate(
         contact_id=contact_id,
         display_name=KEEP if name is None else name,
@@ -127,7 +139,9 @@ def set_(
 @consistency_option
 @pass_settings
 def get(settings: Settings, *, user_id: str, contact_id: str, consistency: Consistency) -> None:
-    """Show a contact. The exit code is 1 if there is none.
+    """Show a contact.
+
+    Exits with code 1 if the contact does not exist.
 
     \b
     kvctl contact get alice bob
@@ -142,7 +156,7 @@ def get(settings: Settings, *, user_id: str, contact_id: str, consistency: Consi
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
-    """List the contacts of a user by id; with -o json one object a line.
+    """List a user's contacts, ordered by ID.
 
     \b
     kvctl contact list alice
@@ -155,7 +169,7 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 @contact.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("contact_id", metavar="CONTACT")
-@click.option("--etag", default="", metavar="ETAG", help="Only if this is its etag.")
+@click.option("--etag", default="", metavar="ETAG", help="Delete only if the contact has this etag.")
 @pass_settings
 def rm(settings: Settings, *, user_id: str, contact_id: str, etag: str) -> None:
     """Delete a contact, if it exists.
@@ -170,13 +184,20 @@ def rm(settings: Settings, *, user_id: str, contact_id: str, etag: str) -> None:
 
 @contact.command(cls=Command)
 @click.argument("user_id", metavar="USER")
-@click.option("--since", type=REVISION, default=0, metavar="REVISION", help="Of the last synchronisation.")
+@click.option(
+    "--since",
+    type=REVISION,
+    default=0,
+    metavar="REVISION",
+    help="Revision printed by the previous sync (default: full sync).",
+)
 @consistency_option
 @pass_settings
 def sync(settings: Settings, *, user_id: str, since: int, consistency: Consistency) -> None:
-    """Show what changed since a revision, and the revision for the next time.
+    """Show contact changes since a revision.
 
-    If the revision is too old (RESYNC_REQUIRED) the exit code is 1: begin again without --since.
+    Also prints the revision to pass as --since next time. Exits with code 1 (RESYNC_REQUIRED) if the revision
+    is too old; run it again without --since.
 
     \b
     kvctl contact sync alice -o json | jq .revision
@@ -191,10 +212,12 @@ def sync(settings: Settings, *, user_id: str, since: int, consistency: Consisten
 @contact.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("blocked_id", metavar="OTHER")
-@click.option("--groups", is_flag=True, help="Also what they send to groups that both are in.")
+@click.option("--groups", is_flag=True, help="Also block the sender's messages in shared groups.")
 @pass_settings
 def block(settings: Settings, *, user_id: str, blocked_id: str, groups: bool) -> None:
-    """Let a user hear nothing more from another, who cannot tell.
+    """Block messages from another user.
+
+    The blocked user is not informed.
 
     \b
     kvctl contact block alice eve
@@ -212,7 +235,7 @@ def block(settings: Settings, *, user_id: str, blocked_id: str, groups: bool) ->
 @click.argument("blocked_id", metavar="OTHER")
 @pass_settings
 def unblock(settings: Settings, *, user_id: str, blocked_id: str) -> None:
-    """End a block, if there is one.
+    """Unblock a user, if blocked.
 
     \b
     kvctl contact unblock alice eve
@@ -227,7 +250,7 @@ def unblock(settings: Settings, *, user_id: str, blocked_id: str) -> None:
 @consistency_option
 @pass_settings
 def blocked(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
-    """List whom a user has blocked, by id; with -o json one object a line.
+    """List the users that a user has blocked, ordered by ID.
 
     \b
     kvctl contact blocked alice

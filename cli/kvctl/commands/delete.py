@@ -40,17 +40,20 @@ _PREFIX_IS_KEY = "\0"
     nargs=2,
     type=BYTES,
     metavar="START END",
-    help="Delete the keys from START up to and without END; an empty END is the end of the keys.",
+    help="Delete the keys from START (inclusive) to END (exclusive). An empty END means no upper bound.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask before a range is deleted.")
+@click.option("--yes", is_flag=True, help="Delete a range without asking for confirmation.")
 @pass_settings
 def delete(
     settings: Settings, *, key: str | None, prefix: str | None, start_end: tuple[str, str] | None, yes: bool
 ) -> None:
-    """Delete a key, or a range of keys.
+    """Delete a key or a range of keys.
 
-    A range is deleted in steps of 10,000 keys, each of them atomic; on a terminal kvctl asks first.
-    A key that does not exist is exit code 1; an empty range is not.
+    Exits with code 1 if KEY does not exist; an empty range is not an error. A range is deleted in atomic
+    batches of 10,000 keys. If a batch fails, the error reports how many keys were already deleted.
+
+    If stdin is a terminal, kvctl asks before deleting a range. Deleting every key (an empty PREFIX) always
+    requires confirmation or --yes.
 
     \b
     kvctl del greeting
@@ -60,7 +63,7 @@ def delete(
     if prefix == _PREFIX_IS_KEY:
         key, prefix = None, key
     if [key, prefix, start_end].count(None) != 2:
-        raise click.UsageError("give one of KEY, --prefix PREFIX and --range START END")
+        raise click.UsageError("specify exactly one of KEY, --prefix PREFIX and --range START END")
     if key is not None:
         _delete_key(settings, from_typed(key, hexadecimal=settings.hex))
         return
@@ -75,7 +78,7 @@ def delete(
     ask = sys.stdin.isatty() and not yes
     if keys == KeyRange() and not (ask or yes):
         # As an unset variable of a script would make it.
-        raise click.UsageError("that is every key of the cluster: say --yes if it is meant")
+        raise click.UsageError("this would delete every key in the cluster; pass --yes to confirm")
     _delete_range(settings, keys, ask=ask)
 
 
@@ -102,7 +105,7 @@ def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
                 try:
                     result = client.kv.delete_range(keys)
                 except KvraftError as error:
-                    error.add_note(f"Before that {deleted:,} keys of the range were deleted.")
+                    error.add_note(f"{deleted:,} keys in the range were deleted before the error.")
                     raise
                 deleted += result.deleted
                 tell(deleted, f"{deleted:,} keys")

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def device() -> None:
-    """Register, list and remove the devices of users.
+    """Register, list and remove users' devices.
 
-    A user comes into being with the first device. Each device has a message queue of its own, and a session
-    while it is connected.
+    Registering a user's first device creates the user. Each device has its own message queue and, while
+    connected, a session.
 
     \b
     kvctl device add alice phone --label "Alice's phone"
@@ -36,12 +36,12 @@ def device() -> None:
 @device.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="DEVICE")
-@click.option("--label", default="", metavar="TEXT", help="What people call it.")
+@click.option("--label", default="", metavar="TEXT", help="Display name of the device.")
 @pass_settings
 def add(settings: Settings, *, user_id: str, device_id: str, label: str) -> None:
-    """Register a device, or give one that is there another label.
+    """Register a device or change its label.
 
-    Prints whether it is new. A seventh device is refused with exit code 5.
+    Prints whether the device is new. A user can have 6 devices; adding more fails with exit code 5.
 
     \b
     kvctl device add alice phone --label "Alice's phone"
@@ -56,10 +56,10 @@ def add(settings: Settings, *, user_id: str, device_id: str, label: str) -> None
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
-    """List a user's devices, by the order of their registration. The exit code is 1 if there is no such user.
+    """List a user's devices in registration order.
 
-    LOGGED OUT says until when tokens of the device are not accepted any more, because of the device or of
-    its user.
+    LOGGED OUT is the latest revocation time of the device or its user; tokens issued up to that time are
+    rejected. Exits with code 1 if the user does not exist.
 
     \b
     kvctl device list alice
@@ -84,9 +84,10 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 @consistency_option
 @pass_settings
 def prekeys(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
-    """Show how many keys for end-to-end encryption a user's devices have left.
+    """Show the remaining prekeys of a user's devices.
 
-    ONE-TIME ones go to one caller each. LAST RESORT: what goes out when there is none left.
+    Prekeys are public keys for end-to-end encryption. Each ONE-TIME key is handed out once. The LAST RESORT
+    key is used when no one-time keys remain.
 
     \b
     kvctl device prekeys alice
@@ -108,9 +109,9 @@ def prekeys(settings: Settings, *, user_id: str, consistency: Consistency) -> No
 @click.argument("device_id", metavar="DEVICE")
 @pass_settings
 def rm(settings: Settings, *, user_id: str, device_id: str) -> None:
-    """Remove a device with its session and everything in its queue.
+    """Remove a device, its session and its queued messages.
 
-    The exit code is 1 if it does not exist, or is the user's last one.
+    Exits with code 1 if the device does not exist or is the user's last device.
 
     \b
     kvctl device rm alice phone

@@ -47,14 +47,16 @@ def _checked(_: click.Context, __: click.Parameter, addresses: tuple[str, ...]) 
     multiple=True,
     metavar="HOST:PORT",
     callback=_checked,
-    help="The ops_address of a node, once for each: its metrics and, on its own machine, what it does.",
+    help="A node's ops_address, from which to collect metrics and, if the node is on this host, "
+    "stacks, tasks and a profile. Repeat for each node.",
 )
 @pass_settings
 def diagnose(settings: Settings, *, file: Path, ops_addresses: tuple[str, ...]) -> None:
-    """Gather in FILE (.tar.gz) what somebody needs who is to help.
+    """Write a support bundle to FILE (.tar.gz).
 
-    How all nodes of --endpoints are, twice in a row, and what --ops tells. No keys, values, messages, users
-    or tokens are in it; addresses, labels and names of principals are. What cannot be had is named in it.
+    The bundle contains two consecutive status samples from every endpoint, the data from --ops, and any
+    collection errors. It includes addresses, labels and principal names, but no keys, values, messages, users
+    or tokens.
 
     \b
     kvctl diagnose kvraft.tar.gz
@@ -71,7 +73,9 @@ def diagnose(settings: Settings, *, file: Path, ops_addresses: tuple[str, ...]) 
                 name = f"{address.replace(':', '_')}/{path.partition('?')[0].replace('/', '-')}.txt"
                 _add(bundle, name, _fetched(address, path))
     show(
-        settings, {"file": str(file), "bytes": file.stat().st_size}, f"{file}: look at it before you send it"
+        settings,
+        {"file": str(file), "bytes": file.stat().st_size},
+        f"{file}: review the contents before sharing",
     )
 
 
@@ -97,7 +101,7 @@ def _fetched(address: str, path: str) -> bytes:
             answer = error.read()
     except OSError as error:
         print_note(f"{address}/{path}: {error}")
-        answer = f"no answer: {error}\n".encode()
+        answer = f"no response: {error}\n".encode()
     return answer
 
 

@@ -22,21 +22,22 @@ from kvctl.signals import run as run_async
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="How long the leadership outlives a kvctl that dies.",
+    help="Lease TTL in seconds: how long leadership persists if kvctl crashes.",
 )
-@click.option("--listen", is_flag=True, help="Only print who leads, now and at each change.")
+@click.option("--listen", is_flag=True, help="Print the current leader and each change, without campaigning.")
 @pass_settings
 def elect(settings: Settings, *, name: str, value: str | None, ttl_s: float, listen: bool) -> None:
-    """Campaign in the election NAME with VALUE, and lead until Ctrl-C.
+    """Campaign in a leader election, or observe one.
 
-    Prints the value and the fencing token when elected. If the leadership is lost the exit code is 8.
+    Campaigns in the election NAME with VALUE. Once elected, prints the value and the fencing token, and holds
+    leadership until Ctrl-C. Exits with code 8 if leadership is lost.
 
     \b
     kvctl elect scheduler host-3
     kvctl elect scheduler --listen
     """
     if listen == (value is not None):
-        raise click.UsageError("give a VALUE to campaign with, or --listen")
+        raise click.UsageError("specify either a VALUE to campaign with or --listen")
     if value is None:
         run_async(_listen(settings, name))
     else:

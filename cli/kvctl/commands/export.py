@@ -26,20 +26,28 @@ TOLD_KEYS = 1_000
 
 
 @click.command(cls=Command)
-@click.option("--prefix", type=BYTES, default="", metavar="PREFIX", help="Only keys that start with it.")
-@click.option("--file", "-f", "file", type=FILE, metavar="FILE", help="Default: stdout; .gz is packed.")
+@click.option("--prefix", type=BYTES, default="", metavar="PREFIX", help="Export only keys with this prefix.")
+@click.option(
+    "--file",
+    "-f",
+    "file",
+    type=FILE,
+    metavar="FILE",
+    help="Output file, compressed if its name ends in .gz (default: stdout).",
+)
 @consistency_option
 @pass_settings
 def export(settings: Settings, *, prefix: str, file: Path | None, consistency: Consistency) -> None:
-    """Write keys and values, one JSON object a line, as 'kvctl import' reads them.
+    """Export keys and values as JSON Lines.
 
-    Of one revision, byte for byte: what is not UTF-8 is base64. A FILE is there when it is whole. Leases are
-    not exported: a key that is attached to one says so, and is imported without.
+    Writes a snapshot at one revision for 'kvctl import'. Data that is not UTF-8 is base64-encoded. The output
+    file appears only when complete. Leases are not exported: a leased key has a lease_id field, but is
+    imported without a lease.
 
     \b
     kvctl export -f keys.jsonl.gz
     kvctl export --prefix users/ | kvctl --endpoints 10.1.0.1:7001 import -
-    kvctl export --consistency stale -f rescued.jsonl     # what is left where there is no majority
+    kvctl export --consistency stale -f rescued.jsonl     # works after quorum loss
     """
     from kvraft.client import KeyRange
 

@@ -31,12 +31,16 @@ _METADATA: Columns[tuple[KeyValue, int]] = {
 
 @click.command(cls=Command)
 @click.argument("key", type=BYTES)
-@click.option("--metadata", is_flag=True, help="Print the key's revisions beside the value.")
+@click.option(
+    "--metadata",
+    is_flag=True,
+    help="Also print the key's creation and modification revisions, its version and the read revision.",
+)
 @click.option(
     "--to-file",
     type=FILE,
     metavar="FILE",
-    help="Write the value to a file, byte for byte, and print nothing.",
+    help="Write the raw value to this file instead of printing it.",
 )
 @consistency_option
 @pass_settings
@@ -50,8 +54,8 @@ def get(
 ) -> None:
     """Print the value of a key.
 
-    Prints the value alone. A value that is not UTF-8 text is printed escaped; --to-file and -o json
-    give its bytes. A key that does not exist is exit code 1.
+    A value that is not UTF-8 is printed escaped; use --to-file or -o json for the exact bytes. Exits with
+    code 1 if the key does not exist.
 
     \b
     kvctl get greeting
@@ -59,7 +63,7 @@ def get(
     kvctl get greeting --consistency at-least --min-revision 42
     """
     if to_file is not None and (metadata or settings.as_json):
-        raise click.UsageError("--to-file prints nothing: leave out --metadata and -o json")
+        raise click.UsageError("--to-file cannot be combined with --metadata or -o json")
     wanted = from_typed(key, hexadecimal=settings.hex)
     with connect(settings) as client:
         result = client.kv.get(wanted, consistency=consistency)
@@ -78,7 +82,7 @@ def _print_value(value: bytes, settings: Settings) -> None:
     if settings.hex:
         print_line(value.hex())
     elif not is_text(value):
-        print_note("kvctl: not UTF-8 text: printed escaped; --to-file FILE gives the bytes")
+        print_note("kvctl: the value is not UTF-8 text and was escaped; use --to-file FILE for the raw bytes")
         print_line(to_cell(value, hexadecimal=False))
     else:
         # What goes into a pipe is not tampered with; what goes to a terminal must not control it.

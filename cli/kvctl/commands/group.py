@@ -37,15 +37,16 @@ def _actor_option(command: CommandT) -> CommandT:
         "actor_id",
         default="",
         metavar="ACTOR",
-        help="The member who asks, with the rights of their role. Otherwise it is the application, which "
-        "may do everything.",
+        help="Act as this group member, with the permissions of their role (default: no role restrictions).",
     )
     return option(command)
 
 
 @click.group(cls=CommandGroup)
 def group() -> None:
-    """Keep groups: a message to one goes to all its members.
+    """Manage messaging groups and their members.
+
+    A message sent to a group is delivered to all its members.
 
     \b
     kvctl group create friends ada bob cyd --title "Old friends"
@@ -58,13 +59,17 @@ def group() -> None:
 @click.argument("group_id", metavar="GROUP")
 @click.argument("owner_id", metavar="OWNER")
 @click.argument("member_ids", metavar="[MEMBER]...", nargs=-1)
-@click.option("--title", default="", metavar="TEXT", help="What people call it.")
-@click.option("--data", type=BYTES, default="", metavar="DATA", help="Opaque, for the application.")
+@click.option("--title", default="", metavar="TEXT", help="Display title of the group.")
+@click.option(
+    "--data", type=BYTES, default="", metavar="DATA", help="Opaque application data to store with the group."
+)
 @pass_settings
 def create(
     settings: Settings, *, group_id: str, owner_id: str, member_ids: tuple[str, ...], title: str, data: str
 ) -> None:
-    """Create a group. The exit code is 1 if the id is in use, or a user has no device.
+    """Create a group.
+
+    Exits with code 1 if the group ID is in use or a member has no device.
 
     \b
     kvctl group create friends ada bob cyd --title "Old friends"
@@ -82,15 +87,17 @@ def create(
 
 @group.command("set", cls=Command)
 @click.argument("group_id", metavar="GROUP")
-@click.option("--title", metavar="TEXT", help="What people call it.")
-@click.option("--data", type=BYTES, metavar="DATA", help="Opaque, for the application.")
-@click.option("--etag", default="", metavar="ETAG", help="Only if this is its etag.")
+@click.option("--title", metavar="TEXT", help="Display title of the group.")
+@click.option("--data", type=BYTES, metavar="DATA", help="Opaque application data to store with the group.")
+@click.option("--etag", default="", metavar="ETAG", help="Update only if the group has this etag.")
 @_actor_option
 @pass_settings
 def set_(
     settings: Settings, *, group_id: str, title: str | None, data: str | None, etag: str, actor_id: str
 ) -> None:
-    """Change the title or the data of a group; what is not given stays. An admin's right.
+    """Update a group's title or data.
+
+    Omitted fields are unchanged. With --as, the actor must be an admin or owner.
 
     \b
     kvctl group set family --title "The family"
@@ -98,7 +105,7 @@ def set_(
     from kvraft.client import KEEP
 
     if title is None and data is None:
-        raise click.UsageError("nothing is to be set; give --title or --data")
+        raise click.UsageError("nothing to update; specify --title or --data")
     with connect(settings) as client:
         updated = client.groups.update(
             group_id,
@@ -115,7 +122,9 @@ def set_(
 @consistency_option
 @pass_settings
 def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> None:
-    """Show a group and its members by id. The exit code is 1 if there is none.
+    """Show a group and its members, ordered by ID.
+
+    Exits with code 1 if the group does not exist.
 
     \b
     kvctl group show family
@@ -140,9 +149,9 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
 @_actor_option
 @pass_settings
 def add(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id: str) -> None:
-    """Add members, all of them or none. An admin's right.
+    """Add members to a group atomically.
 
-    The exit code is 9 if the actor may not do it.
+    With --as, the actor must be an admin or owner; otherwise the exit code is 9.
 
     \b
     kvctl group add family eve
@@ -158,10 +167,11 @@ def add(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_i
 @_actor_option
 @pass_settings
 def rm(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id: str) -> None:
-    """Remove members, all of them or none; a group without members is deleted.
+    """Remove members from a group atomically.
 
-    An admin's right over members, an owner's over admins and owners, and everybody's over themselves. The
-    exit code is 1 if others would be left without an owner, and 9 if the actor may not do it.
+    Removing the last member deletes the group. Anyone can remove themselves, admins can remove ordinary
+    members, and owners can remove anyone. Exits with code 1 if the remaining members would have no owner, or
+    9 if the actor lacks permission.
 
     \b
     kvctl group rm family eve
@@ -178,7 +188,9 @@ def rm(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id
 @_actor_option
 @pass_settings
 def role(settings: Settings, *, group_id: str, user_id: str, role: str, actor_id: str) -> None:
-    """Give a member another role. An owner's right.
+    """Change a member's role.
+
+    With --as, the actor must be an owner.
 
     \b
     kvctl group role family bob admin --as ada
@@ -195,7 +207,7 @@ def role(settings: Settings, *, group_id: str, user_id: str, role: str, actor_id
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
-    """List the groups of a user by id; with -o json one object a line.
+    """List a user's groups, ordered by ID.
 
     \b
     kvctl group list ada
@@ -207,11 +219,13 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 
 @group.command(cls=Command)
 @click.argument("group_id", metavar="GROUP")
-@click.option("--etag", default="", metavar="ETAG", help="Only if this is its etag.")
+@click.option("--etag", default="", metavar="ETAG", help="Delete only if the group has this etag.")
 @_actor_option
 @pass_settings
 def delete(settings: Settings, *, group_id: str, etag: str, actor_id: str) -> None:
-    """Delete a group, if it exists. An owner's right; what is queued for its members stays.
+    """Delete a group, if it exists.
+
+    Messages already queued for its members are kept. With --as, the actor must be an owner.
 
     \b
     kvctl group delete family

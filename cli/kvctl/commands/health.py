@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 
 
 @click.command(cls=Command)
-@click.option("--cluster", is_flag=True, help="Ask every member of the cluster, not only --endpoints.")
+@click.option("--cluster", is_flag=True, help="Check every cluster member, not only --endpoints.")
 @pass_settings
 def health(settings: Settings, *, cluster: bool) -> None:
-    """Tell whether the cluster reads and writes, and how each node is.
+    """Check cluster availability and the health of each node.
 
-    Makes a linearizable read, which needs a leader and a majority, and asks every endpoint. The exit code
-    is 3 if the read fails. 'kvctl status --check' also minds a single node.
+    Performs a linearizable read, which requires a leader and a quorum, and queries every endpoint. Exits with
+    code 3 if the read fails. To also fail when a single node is unhealthy, use 'kvctl status --check'.
 
     \b
     kvctl health

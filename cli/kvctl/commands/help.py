@@ -23,7 +23,7 @@ def version() -> None:
 @click.argument("words", metavar="[COMMAND]...", nargs=-1)
 @click.pass_context
 def help_(context: click.Context, words: tuple[str, ...]) -> None:
-    """Show the help of a command, as --help behind it does.
+    """Show the help for a command.
 
     \b
     kvctl help msg send
@@ -31,7 +31,7 @@ def help_(context: click.Context, words: tuple[str, ...]) -> None:
     shown = context.find_root()
     for word in words:
         if not isinstance(shown.command, click.Group):
-            raise click.UsageError(f"'{shown.command_path}' has no commands")
+            raise click.UsageError(f"'{shown.command_path}' has no subcommands")
         name, command, _ = shown.command.resolve_command(shown, [word])
         assert command is not None
         shown = click.Context(command, parent=shown, info_name=name, **command.context_settings)

@@ -58,9 +58,21 @@ class _Batch:
 
 @click.command("import", cls=Command)
 @click.argument("file", metavar="FILE")
-@click.option("--from-line", type=POSITIVE, default=1, metavar="N", help="Begin with this line.")
-@click.option("--dry-run", is_flag=True, help="Only look whether every line can be stored.")
-@click.option("--bad-lines", type=click.Choice(["stop", "skip"]), default="stop", show_default=True)
+@click.option(
+    "--from-line",
+    type=POSITIVE,
+    default=1,
+    metavar="N",
+    help="Line number at which to start or resume the import (default: 1).",
+)
+@click.option("--dry-run", is_flag=True, help="Validate the input without storing anything.")
+@click.option(
+    "--bad-lines",
+    type=click.Choice(["stop", "skip"]),
+    default="stop",
+    show_default=True,
+    help="Action on an invalid line: stop with exit code 2, or report it on stderr and skip it.",
+)
 @click.option("--prefix", type=BYTES, default="", metavar="PREFIX", help="Import only keys with this prefix.")
 @click.option(
     "--long-ttl",
@@ -87,14 +99,16 @@ def import_(
     source_revision: int | None,
     **tls_files: Path | None,
 ) -> None:
-    """Store the keys of FILE: JSON lines, plain or gzip, as 'kvctl export' writes them; - is stdin.
+    """Import keys from a file, etcd or Redis.
 
-    Or of a running etcd or Redis: etcd://HOST:2379, redis://HOST:6379/0, with USER:PASSWORD@ before the host
-    if there is one, etcds:// and rediss:// over TLS. TTLs are preserved. etcd is read at one revision, and a
-    Redis Cluster from all of its shards.
+    FILE contains JSON Lines as written by 'kvctl export', optionally gzip-compressed. Use - for stdin.
 
-    In batches of up to 500 keys, each of them atomic. An import that ends early says with which line to go
-    on; to store a line twice does no harm. Keys that are there are overwritten, no others are touched.
+    FILE can also be etcd://HOST:2379 or redis://HOST:6379/0. Put USER:PASSWORD@ before the host to
+    authenticate, and use etcds:// or rediss:// for TLS. TTLs are preserved. etcd is read at one revision, and
+    a Redis Cluster from all of its shards.
+
+    Keys are written in atomic batches of up to 500. Existing keys are overwritten and none are deleted, so an
+    import is safe to repeat. An interrupted import prints how to resume.
 
     \b
     kvctl import keys.jsonl.gz --dry-run
@@ -148,7 +162,7 @@ def _open(name: str, options: Options) -> AbstractContextManager[Source]:
         raise click.UsageError("--source-revision applies only to etcd")
     if scheme in ("redis", "rediss"):
         if find_spec("redis") is None:
-            raise click.UsageError("to read from Redis install its client: pip install redis")
+            raise click.UsageError("importing from Redis requires the redis package: pip install redis")
         from kvctl.sources.redis import open_redis
 
         return open_redis(name, options)
@@ -229,7 +243,7 @@ def _batches(items: Iterable[Item], from_line: int, *, skip: bool) -> Iterator[_
 def _how_to_resume(source: Source, counts: Counts) -> str:
     if source.resume_flags is None:
         return f"the copy is incomplete ({counts.stored:,} keys stored); run the import again"
-    return f"{counts.lines:,} lines are done; go on with --from-line {counts.lines + 1}{source.resume_flags}"
+    return f"{counts.lines:,} lines are done; resume with --from-line {counts.lines + 1}{source.resume_flags}"
 
 
 def _print(settings: Settings, counts: Counts, *, dry_run: bool) -> None:

@@ -34,9 +34,10 @@ _COLUMNS: Columns[Issuer] = {
 
 @click.group(cls=CommandGroup)
 def issuer() -> None:
-    """Let end users in who show a token (JWT) of your login service.
+    """Manage the JWT issuers that authenticate end users.
 
-    Each may do what is theirs, and nothing else. Public keys come from a file or a JWKS URL.
+    An end user with a valid JWT can act only as that user. An issuer's public keys come from a file or a JWKS
+    URL.
 
     \b
     kvctl issuer set https://login.example.com jwks.json --audience chat
@@ -47,7 +48,7 @@ def issuer() -> None:
 @issuer.command("list", cls=Command)
 @pass_settings
 def list_(settings: Settings) -> None:
-    """Show all issuers with the names of their keys.
+    """List issuers and their key IDs.
 
     \b
     kvctl issuer list
@@ -94,7 +95,7 @@ def set_(
     kvctl issuer set https://login.example.com jwks.json --audience chat
     """
     if file is None and not jwks_url:
-        raise click.UsageError("give JWKS_FILE or --jwks-url")
+        raise click.UsageError("specify JWKS_FILE or --jwks-url")
     with connect(settings) as client:
         header = client.auth.update_issuer(
             name,
@@ -124,7 +125,7 @@ def _wait_for_keys(client: SyncClient, name: str) -> None:
 @click.argument("name")
 @pass_settings
 def rm(settings: Settings, *, name: str) -> None:
-    """Let nobody in any more for whom an issuer has signed.
+    """Remove an issuer and reject the tokens it signed.
 
     \b
     kvctl issuer rm https://login.example.com

@@ -28,9 +28,9 @@ _COLUMNS: Columns[Lease] = {
 
 @click.group(cls=CommandGroup)
 def lease() -> None:
-    """Grant, keep alive, end and show leases.
+    """Grant, renew, revoke and inspect leases.
 
-    A lease ends when it is not kept alive, and the keys attached to it are deleted with it.
+    A lease expires unless it is renewed within its time to live (TTL). Its attached keys are then deleted.
 
     \b
     kvctl lease grant 30
@@ -41,10 +41,16 @@ def lease() -> None:
 
 @lease.command(cls=Command)
 @click.argument("ttl_s", metavar="SECONDS", type=TTL)
-@click.option("--id", "lease_id", type=POSITIVE, metavar="ID", help="The id; otherwise one is chosen.")
+@click.option(
+    "--id",
+    "lease_id",
+    type=POSITIVE,
+    metavar="ID",
+    help="ID for the new lease (default: assigned automatically).",
+)
 @pass_settings
 def grant(settings: Settings, *, ttl_s: float, lease_id: int | None) -> None:
-    """Grant a lease and print its id.
+    """Grant a lease with a TTL in seconds, and print its ID.
 
     \b
     id=$(kvctl lease grant 30)
@@ -58,12 +64,13 @@ def grant(settings: Settings, *, ttl_s: float, lease_id: int | None) -> None:
 
 @lease.command("keep-alive", cls=Command)
 @click.argument("lease_id", metavar="ID", type=POSITIVE)
-@click.option("--once", is_flag=True, help="Renew it once, and return.")
+@click.option("--once", is_flag=True, help="Renew the lease once and exit.")
 @pass_settings
 def keep_alive(settings: Settings, *, lease_id: int, once: bool) -> None:
-    """Renew a lease every third of its time to live, until Ctrl-C or its end.
+    """Renew a lease until Ctrl-C.
 
-    The exit code is 1 if the lease does not exist, or no longer.
+    The renewal interval is one third of the TTL. Exits with code 1 if the lease does not exist, expires or is
+    revoked.
 
     \b
     kvctl lease keep-alive 1234
@@ -81,7 +88,7 @@ def keep_alive(settings: Settings, *, lease_id: int, once: bool) -> None:
 @click.argument("lease_id", metavar="ID", type=POSITIVE)
 @pass_settings
 def revoke(settings: Settings, *, lease_id: int) -> None:
-    """End a lease and delete its keys.
+    """Revoke a lease and delete its keys.
 
     \b
     kvctl lease revoke 5678
@@ -93,11 +100,11 @@ def revoke(settings: Settings, *, lease_id: int) -> None:
 
 @lease.command(cls=Command)
 @click.argument("lease_id", metavar="ID", type=POSITIVE)
-@click.option("--keys", is_flag=True, help="Also print the keys attached to it, one a line.")
+@click.option("--keys", is_flag=True, help="Also print the attached keys, one per line.")
 @consistency_option
 @pass_settings
 def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: Consistency) -> None:
-    """Show how long a lease has to live.
+    """Show the remaining TTL of a lease.
 
     \b
     kvctl lease ttl 1234 --keys
@@ -112,7 +119,7 @@ def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: Consisten
         answer,
         f"{found.lease.remaining_s:g} s of {found.lease.ttl_s:g} s",
         *(to_cell(key, hexadecimal=settings.hex) for key in found.keys or ()),
-        notes=["it has more keys than these"] if found.more_keys else [],
+        notes=["the key list is truncated; the lease has more keys"] if found.more_keys else [],
     )
 
 
@@ -120,7 +127,7 @@ def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: Consisten
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, consistency: Consistency) -> None:
-    """List all leases by id; with -o json one object a line.
+    """List all leases, ordered by ID.
 
     \b
     kvctl lease list

@@ -21,16 +21,23 @@ if TYPE_CHECKING:
 
 @click.command("ls", cls=Command)
 @click.argument("prefix", type=BYTES, required=False)
-@click.option("--start", type=BYTES, metavar="KEY", help="First key, instead of a prefix.")
-@click.option("--end", type=BYTES, metavar="KEY", help="Last key, exclusive, instead of a prefix.")
-@click.option("--limit", type=POSITIVE, metavar="N", help="Stop after N keys.")
-@click.option("--reverse", is_flag=True, help="Descending key order.")
-@click.option("--keys-only", is_flag=True, help="Leave the values out.")
-@click.option("--count", is_flag=True, help="Only count the keys.")
 @click.option(
-    "--page-size", type=click.IntRange(1, 1000), metavar="N", help="Print one page of at most N keys."
+    "--start", type=BYTES, metavar="KEY", help="Start of the key range (inclusive); an alternative to PREFIX."
 )
-@click.option("--page-token", metavar="TOKEN", help="Which page; the page before printed the token.")
+@click.option(
+    "--end", type=BYTES, metavar="KEY", help="End of the key range (exclusive); an alternative to PREFIX."
+)
+@click.option("--limit", type=POSITIVE, metavar="N", help="Stop after N keys.")
+@click.option("--reverse", is_flag=True, help="List keys in descending order.")
+@click.option("--keys-only", is_flag=True, help="Print keys without their values.")
+@click.option("--count", is_flag=True, help="Print only the number of keys.")
+@click.option(
+    "--page-size",
+    type=click.IntRange(1, 1000),
+    metavar="N",
+    help="Print one page of at most N keys, and the next page's token on stderr.",
+)
+@click.option("--page-token", metavar="TOKEN", help="Continue from the token printed with the previous page.")
 @consistency_option
 @pass_settings
 def list_(
@@ -47,11 +54,13 @@ def list_(
     page_token: str | None,
     consistency: Consistency,
 ) -> None:
-    """List keys and values: those that start with PREFIX, or all.
+    """List keys and values, optionally by prefix or range.
 
-    One key a line, a tab, its value; with -o json one object a line. A listing is of one revision; if
-    the node that serves it fails, it goes on from another one at the same revision or a later one.
-    On a terminal lines are cut to its width.
+    Prints one tab-separated key and value per line, in key order. On a terminal, lines are truncated to its
+    width.
+
+    The listing is a snapshot at one revision. If the node fails, kvctl continues on another node at the same
+    or a later revision. No key is repeated, and no key that existed throughout is missed.
 
     \b
     kvctl ls users/ --limit 10
@@ -62,9 +71,11 @@ def list_(
     keys = _key_range(settings, prefix, start, end)
     paged = page_size is not None or page_token is not None
     if count and (paged or limit or reverse or keys_only):
-        raise click.UsageError("--count counts the whole range: leave the other options out")
+        raise click.UsageError(
+            "--count counts the whole range and cannot be combined with other listing options"
+        )
     if paged and limit:
-        raise click.UsageError("a page is limited by --page-size: leave --limit out")
+        raise click.UsageError("--limit cannot be combined with pagination; use --page-size")
     without = ("value",) if keys_only else ()
 
     def line(kv: KeyValue) -> str:
@@ -96,7 +107,7 @@ def _key_range(settings: Settings, prefix: str | None, start: str | None, end: s
     from kvraft.client import KeyRange
 
     if prefix is not None and (start is not None or end is not None):
-        raise click.UsageError("give PREFIX, or --start and --end, not both")
+        raise click.UsageError("specify either PREFIX or --start and --end, not both")
     if prefix is not None:
         return KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
     bounds = (from_typed(text or "", hexadecimal=settings.hex) for text in (start, end))

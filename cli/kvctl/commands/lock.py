@@ -27,19 +27,21 @@ if TYPE_CHECKING:
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="How long the lock outlives a kvctl that dies.",
+    help="Lease TTL in seconds: how long the lock stays held if kvctl crashes.",
 )
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @pass_settings
 def lock(settings: Settings, *, ttl_s: float, name: str, command: tuple[str, ...]) -> None:
-    """Wait for the lock NAME, run COMMAND while it is held, and release it.
+    """Run a command while holding a distributed lock.
 
-    The exit code is that of the command, or 128 and the number of the signal that ended it. SIGINT, SIGTERM
-    and SIGHUP are passed on to it. If the lock is lost the command is killed and the exit code is 8.
+    Waits for the lock NAME, runs COMMAND and releases the lock. Exits with the command's exit code, or 128
+    plus the number of the signal that terminated it. SIGINT, SIGTERM and SIGHUP are forwarded. If the lock is
+    lost, kvctl kills the command and exits with code 8.
 
-    KVRAFT_FENCING_TOKEN, in the environment of the command, is greater for each later holder: what the lock
-    protects should refuse a smaller one than it has seen. A lock by itself excludes nobody for certain.
+    A lock alone cannot guarantee mutual exclusion. The command's environment contains KVRAFT_FENCING_TOKEN,
+    which increases with each holder. The protected resource should reject tokens lower than the highest it
+    has seen.
 
     \b
     kvctl lock nightly-report -- ./report --verbose
@@ -48,7 +50,7 @@ def lock(settings: Settings, *, ttl_s: float, name: str, command: tuple[str, ...
     if command[0] == "--":
         command = command[1:]
     if not command:
-        raise click.UsageError("give a command to run under the lock")
+        raise click.UsageError("specify a command to run under the lock")
     click.get_current_context().exit(run_async(_run_locked(settings, name, ttl_s, command)))
 
 

@@ -27,7 +27,7 @@ _PAUSE_S = 0.1
 
 @click.group(cls=CommandGroup)
 def log() -> None:
-    """Look at the log that the nodes have in common.
+    """Verify the replicated Raft log.
 
     \b
     kvctl log verify
@@ -37,11 +37,11 @@ def log() -> None:
 @log.command(cls=Command)
 @pass_settings
 def verify(settings: Settings) -> None:
-    """Compare the logs and states of all nodes of --endpoints.
+    """Compare the logs and states of all endpoints.
 
-    Each hashes the committed entries that all of them hold, and tells the digest of its state after the last
-    one. The exit code is 1 if something differs: the first such entry is named, and the nodes that differ
-    from a majority. It is 3 if a node does not answer.
+    Compares hashes of the committed entries that all nodes hold, and the state digests after the last such
+    entry. On a mismatch, reports the first differing entry and the members that disagree with the majority,
+    and exits with code 1. If a node is unreachable, compares the others and exits with code 3.
 
     \b
     kvctl log verify
@@ -76,7 +76,7 @@ async def _verify(settings: Settings) -> None:
     show(settings, same, _text(compared, sorted(members.values())))
     if silent:
         raise Failure(
-            f"not compared, since they do not answer: {', '.join(silent)}",
+            f"unreachable nodes were not compared: {', '.join(silent)}",
             exit_code=ExitCode.UNAVAILABLE,
             reason="UNAVAILABLE",
         )
@@ -96,19 +96,19 @@ def _sorted(answers: dict[str, Status | KvraftError]) -> tuple[dict[str, Status]
             found.setdefault(answer.header.member_id, (endpoint, answer))
     if len(found) < 2:
         raise Failure(
-            "fewer than two nodes answer; name all of them in --endpoints, since two are compared at least",
+            "fewer than two nodes are reachable; list all nodes in --endpoints",
             exit_code=ExitCode.UNAVAILABLE,
             reason="UNAVAILABLE",
         )
     if len({answer.header.cluster_id for _, answer in found.values()}) > 1:
-        raise Failure("these are nodes of several clusters", exit_code=ExitCode.USAGE, reason="USAGE")
+        raise Failure("the endpoints belong to different clusters", exit_code=ExitCode.USAGE, reason="USAGE")
     return dict(found.values()), silent
 
 
 def _text(compared: Comparison, members: list[int]) -> str:
     names = ", ".join(map(str, members))
     if not compared.compared_until:
-        return f"members {names} hold no entry in common: one is behind, or was sent a state later"
+        return f"members {names} have no log entry in common: one is lagging or recently installed a snapshot"
     states = (
         "states are equal" if len(compared.digests) == len(members) else "not every state could be compared"
     )
@@ -118,16 +118,16 @@ def _text(compared: Comparison, members: list[int]) -> str:
 def _failure(difference: Difference) -> Failure:
     odd = ", ".join(map(str, difference.odd))
     if not difference.has_majority:
-        advice = f"members {odd} differ, and no majority says who is right"
+        advice = f"members {odd} differ, and no majority agrees"
     elif difference.what == "state":
-        advice = f"member {odd} differs from a majority: it is to be reseeded (`kvctl member reseed`)"
+        advice = f"member {odd} differs from a majority: reseed it (`kvctl member reseed`)"
     else:
         advice = (
-            f"member {odd} differs from a majority: stop it at once, and reseed it (`kvctl member reseed`)"
+            f"member {odd} differs from a majority: stop it immediately and reseed it (`kvctl member reseed`)"
         )
     where = "entry" if difference.what == "log" else "the state after entry"
     return Failure(
-        f"{where} {difference.index} is not the same everywhere: {advice}",
+        f"{where} {difference.index} differs between members: {advice}",
         exit_code=ExitCode.NOT_FOUND,
         reason="DIFFERENT",
         differs=difference.what,

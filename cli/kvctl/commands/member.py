@@ -40,11 +40,11 @@ _COLUMNS: Columns[Member] = {
 
 @click.group(cls=CommandGroup)
 def member() -> None:
-    """Add, remove and show the nodes of the cluster.
+    """Manage cluster membership and leadership.
 
-    Members change one at a time, while the cluster serves. To replace a machine that is lost, remove its
-    node and add another; to replace one that works, add the other first. A node that has lost only its data
-    is reseeded.
+    Membership changes one node at a time, while the cluster stays available. To replace a failed node, remove
+    it and then add the new one. To replace a healthy node, add the new one first. Reseed a node that has lost
+    only its data.
 
     \b
     kvctl member list
@@ -69,17 +69,17 @@ _label_option = click.option(
     multiple=True,
     metavar="NAME=VALUE",
     callback=_labels,
-    help="What is to be known of it, such as zone=b; once for each.",
+    help="Member label, such as zone=b. Repeat for multiple labels.",
 )
 
 
 @member.command("list", cls=Command)
 @pass_settings
 def list_(settings: Settings) -> None:
-    """Show who belongs to the cluster, as its leader sees it.
+    """List the cluster members.
 
-    MATCH is how much of the log a member has for certain, ACTIVE whether it was heard just now; only the
-    leader knows, so name all nodes in --endpoints.
+    MATCH is the highest log index known to be replicated to a member. ACTIVE shows whether the member
+    responded recently. Only the leader reports these columns, so list all nodes in --endpoints.
 
     \b
     kvctl member list
@@ -97,15 +97,17 @@ def list_(settings: Settings) -> None:
 @click.argument("client_address", metavar="CLIENT_ADDRESS")
 @click.argument("peer_address", metavar="PEER_ADDRESS")
 @_label_option
-@click.option("--standby", is_flag=True, help="Only keep a copy: it votes when it is promoted.")
+@click.option(
+    "--standby", is_flag=True, help="Add a non-voting replica, which votes only after 'kvctl member promote'."
+)
 @pass_settings
 def add(
     settings: Settings, *, client_address: str, peer_address: str, labels: dict[str, str], standby: bool
 ) -> None:
-    """Give a new node a place, and print what to start it with.
+    """Add a member and print the command that starts it.
 
-    Both addresses are host:port, as clients and the other nodes will reach it. It is sent everything, and
-    votes as soon as it keeps up.
+    Give both addresses as HOST:PORT, as reachable by clients and by peers respectively. The node joins as a
+    learner and becomes a voter once it has caught up.
 
     \b
     kvctl member add 10.0.0.4:7001 10.0.0.4:7002 --label zone=b
@@ -115,23 +117,27 @@ def add(
     command = ["kvraft", "serve", "--data-dir", "DIRECTORY", *added.serve_flags, "--join", added.invitation]
     has_tls = any("tls-" in flag for flag in added.serve_flags)
     needs = "an empty data directory and certificates" if has_tls else "an empty data directory"
-    note = f"node {added.member.id} has a place; start it with {needs} of its own:"
+    note = f"node {added.member.id} added; start it with {needs} of its own:"
     show(settings, added, shlex.join(command), notes=[note])
 
 
 @member.command(cls=Command)
 @click.argument("member_id", metavar="ID", type=POSITIVE)
-@click.option("--client-address", default="", metavar="HOST:PORT", help="Where clients reach it now.")
-@click.option("--peer-address", default="", metavar="HOST:PORT", help="Where the other nodes reach it now.")
+@click.option(
+    "--client-address", default="", metavar="HOST:PORT", help="New address at which clients reach the node."
+)
+@click.option(
+    "--peer-address", default="", metavar="HOST:PORT", help="New address at which peers reach the node."
+)
 @_label_option
 @pass_settings
 def update(
     settings: Settings, *, member_id: int, client_address: str, peer_address: str, labels: dict[str, str]
 ) -> None:
-    """Say where a node is reached, or how it is labelled.
+    """Change a member's addresses or labels.
 
-    What is not given stays; labels that are given take the place of all there are. A new peer address
-    is refused unless the other voters form a quorum without this node.
+    Omitted settings are unchanged; --label replaces all existing labels. A new peer address is rejected
+    unless the other voters form a quorum without this node.
 
     \b
     kvctl member update 4 --peer-address 10.0.1.4:7002
@@ -147,24 +153,24 @@ def update(
 @click.argument("member_id", metavar="ID", type=POSITIVE)
 @pass_settings
 def promote(settings: Settings, *, member_id: int) -> None:
-    """Let a standby vote, once it has caught up.
+    """Promote a standby that has caught up to a voter.
 
     \b
     kvctl member promote 4
     """
     with connect(settings) as client:
         header = client.cluster.promote_member(member_id)
-    show(settings, {"header": header}, f"node {member_id} votes")
+    show(settings, {"header": header}, f"node {member_id} is now a voter")
 
 
 @member.command(cls=Command)
 @click.argument("member_id", metavar="ID", type=POSITIVE)
 @pass_settings
 def reseed(settings: Settings, *, member_id: int) -> None:
-    """Let a node come back that has lost its data, or whose data is wrong.
+    """Let a node with lost or corrupt data rejoin.
 
-    Stop it, move its data directory aside, run this, and start it as before: the others send it everything,
-    and it votes again when it keeps up.
+    Stop the node, move its data directory aside, run this command, and start the node as before. It receives
+    the state from the cluster and votes again once it has caught up.
 
     \b
     kvctl member reseed 2
@@ -178,24 +184,26 @@ def reseed(settings: Settings, *, member_id: int) -> None:
 @click.argument("member_id", metavar="ID", type=POSITIVE)
 @pass_settings
 def remove(settings: Settings, *, member_id: int) -> None:
-    """Take a node out of the cluster for ever.
+    """Remove a member permanently.
 
-    It may be the leader, which then hands over. Its id is never given again, and its data directory is of
-    no use any more. Refused if those who are left could not decide anything.
+    A leader transfers leadership when it is removed. The member's ID and data directory cannot be reused. The
+    request is rejected if the remaining members could not form a quorum.
 
     \b
     kvctl member remove 2
     """
     with connect(settings) as client:
         header = client.cluster.remove_member(member_id)
-    show(settings, {"header": header}, f"node {member_id} is no member any more; stop it")
+    show(settings, {"header": header}, f"node {member_id} removed; stop its process")
 
 
 @member.command(cls=Command)
 @click.argument("member_id", metavar="[ID]", type=POSITIVE, required=False)
 @pass_settings
 def lead(settings: Settings, *, member_id: int | None) -> None:
-    """Have another node lead: this one, or the one that lacks least.
+    """Transfer leadership to another member.
+
+    Without an ID, the most up-to-date voter becomes the leader.
 
     \b
     kvctl member lead 3

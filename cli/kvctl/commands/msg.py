@@ -40,9 +40,9 @@ TYPES = ("text", "voice", "video", "image", "location", "opaque")
 
 @click.group(cls=CommandGroup)
 def msg() -> None:
-    """Send messages, receive them, and look after queues.
+    """Send and receive messages, and manage queues.
 
-    Each device of a user has a queue of its own. A message stays in it until the device acknowledges it.
+    Each device has its own queue. A message stays queued until the device acknowledges it.
 
     \b
     kvctl device add bob phone
@@ -55,16 +55,42 @@ def msg() -> None:
 @click.argument("sender_id", metavar="SENDER")
 @click.argument("destination", metavar="TO")
 @click.argument("text", type=BYTES, required=False)
-@click.option("--group", is_flag=True, help="TO is a group, not a user.")
-@click.option("--id", "message_id", default="", metavar="ID", help="To be able to send the same again.")
-@click.option("--type", "kind", type=click.Choice(TYPES), default="text", show_default=True)
-@click.option("--media", metavar="URI", help="Where the file is, of a voice note, video or image.")
-@click.option("--conversation", default="", metavar="ID", help="The application's name for it.")
-@click.option("--ttl", "ttl_s", type=TTL, metavar="SECONDS", help="When it becomes worthless.")
-@click.option("--delay", "delay_s", type=Seconds(), metavar="SECONDS", help="Queue it only then.")
-@click.option("--collapse-key", default="", metavar="KEY", help="Take the place of an older one with it.")
-@click.option("--ephemeral", is_flag=True, help="Only for devices that are connected now.")
-@click.option("--receipt", is_flag=True, help="Tell the sender's devices when it is acknowledged.")
+@click.option("--group", is_flag=True, help="Treat TO as a group ID instead of a user ID.")
+@click.option(
+    "--id",
+    "message_id",
+    default="",
+    metavar="ID",
+    help="Message ID; retries with the same ID are deduplicated (default: generated).",
+)
+@click.option(
+    "--type",
+    "kind",
+    type=click.Choice(TYPES),
+    default="text",
+    show_default=True,
+    help="Content type of the message.",
+)
+@click.option("--media", metavar="URI", help="URI of an externally stored voice note, video or image.")
+@click.option("--conversation", default="", metavar="ID", help="Application-defined conversation ID.")
+@click.option(
+    "--ttl", "ttl_s", type=TTL, metavar="SECONDS", help="Expire the message after this many seconds."
+)
+@click.option(
+    "--delay", "delay_s", type=Seconds(), metavar="SECONDS", help="Delay delivery by this many seconds."
+)
+@click.option(
+    "--collapse-key",
+    default="",
+    metavar="KEY",
+    help="Replace an older queued message that has the same collapse key.",
+)
+@click.option(
+    "--ephemeral", is_flag=True, help="Deliver only to connected devices, without storing the message."
+)
+@click.option(
+    "--receipt", is_flag=True, help="Send a receipt to the sender's devices when the message is acknowledged."
+)
 @pass_settings
 def send(
     settings: Settings,
@@ -83,10 +109,10 @@ def send(
     ephemeral: bool,
     receipt: bool,
 ) -> None:
-    """Send a message, and print what became of it. Without TEXT it is read from stdin.
+    """Send a message and print the outcome.
 
-    You see what a service sees: also that the recipient has blocked the sender. The exit code is 1 if there
-    is no such user or group.
+    Without TEXT, the payload is read from stdin. The outcome is the one a service sees, so it reveals whether
+    the recipient has blocked the sender. Exits with code 1 if the user or group does not exist.
 
     \b
     kvctl msg send alice bob "hello"
@@ -94,7 +120,7 @@ def send(
     kvctl msg send alice bob "is typing" --ephemeral
     """
     if not destination:
-        raise click.UsageError("TO is empty: give a user, or a group with --group")
+        raise click.UsageError("TO is empty: specify a user, or a group with --group")
     message_id = message_id or secrets.token_hex(16)
     payload = sys.stdin.buffer.read() if text is None else from_typed(text, hexadecimal=settings.hex)
     with connect(settings) as client:
@@ -119,7 +145,7 @@ def send(
             )
         except OutcomeUnknown as error:
             error.add_note(
-                f"Send the same again with --id {message_id}: if it was accepted, that does nothing."
+                f"Retry with --id {message_id}; the message is deduplicated if it was already accepted."
             )
             raise
     _show_sent(settings, sent)
@@ -128,14 +154,22 @@ def send(
 @msg.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="DEVICE")
-@click.option("--follow", "-f", is_flag=True, help="Go on with what comes, until Ctrl-C.")
-@click.option("--window", type=click.IntRange(1, 256), default=100, show_default=True, metavar="MESSAGES")
+@click.option("--follow", "-f", is_flag=True, help="Keep receiving new messages until Ctrl-C.")
+@click.option(
+    "--window",
+    type=click.IntRange(1, 256),
+    default=100,
+    show_default=True,
+    metavar="MESSAGES",
+    help="Maximum number of unacknowledged messages in flight.",
+)
 @pass_settings
 def receive(settings: Settings, *, user_id: str, device_id: str, follow: bool, window: int) -> None:
-    """Print the messages of a device and acknowledge them: they are deleted from its queue.
+    """Print and acknowledge a device's messages.
 
-    Ends when everything that was queued is acknowledged. Opens the device's session for that, in the place of
-    another one; if the device connects elsewhere meanwhile, the exit code is 1.
+    Acknowledged messages are deleted from the queue. Without --follow, exits when the queue is drained. Opens
+    a session for the device, replacing any existing one, and exits with code 1 if the device then connects
+    elsewhere.
 
     \b
     kvctl msg receive bob phone
@@ -160,14 +194,37 @@ def receive(settings: Settings, *, user_id: str, device_id: str, follow: bool, w
 @msg.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="DEVICE")
-@click.option("--max", "max_messages", type=click.IntRange(1, 256), default=50, show_default=True)
-@click.option("--wait", "wait_s", type=Seconds(), default=0.0, metavar="SECONDS")
-@click.option("--after", "after_seq", type=REVISION, default=0, metavar="NUMBER")
+@click.option(
+    "--max",
+    "max_messages",
+    type=click.IntRange(1, 256),
+    default=50,
+    show_default=True,
+    help="Maximum number of messages to print.",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=Seconds(),
+    default=0.0,
+    metavar="SECONDS",
+    help="Seconds to wait for a message if none is available (default: 0).",
+)
+@click.option(
+    "--after",
+    "after_seq",
+    type=REVISION,
+    default=0,
+    metavar="NUMBER",
+    help="Print only messages after this sequence number.",
+)
 @pass_settings
 def pull(
     settings: Settings, *, user_id: str, device_id: str, max_messages: int, wait_s: float, after_seq: int
 ) -> None:
-    """Print the oldest messages of a queue, with their numbers, and leave them there.
+    """Print the oldest messages without acknowledging them.
+
+    Each message is shown with its sequence number, for use with 'kvctl msg ack'.
 
     \b
     kvctl msg pull bob phone --wait 30
@@ -180,15 +237,22 @@ def pull(
     for delivery in pulled.deliveries:
         _show(settings, delivery, numbered=True)
     if pulled.more and not settings.as_json:
-        print_note(f"there are more; go on with --after {pulled.deliveries[-1].seq}")
+        print_note(f"more messages are queued; continue with --after {pulled.deliveries[-1].seq}")
 
 
 @msg.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="DEVICE")
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
-@click.option("--through", "through_seq", type=REVISION, default=0, metavar="NUMBER")
-@click.option("--epoch", type=REVISION, default=0, help="Of the device's session, if it has one.")
+@click.option(
+    "--through",
+    "through_seq",
+    type=REVISION,
+    default=0,
+    metavar="NUMBER",
+    help="Acknowledge all messages up to and including this sequence number.",
+)
+@click.option("--epoch", type=REVISION, default=0, help="Epoch of the device's session, if one is open.")
 @pass_settings
 def ack(
     settings: Settings,
@@ -199,14 +263,14 @@ def ack(
     through_seq: int,
     epoch: int,
 ) -> None:
-    """Acknowledge messages by their numbers: they are deleted.
+    """Acknowledge and delete messages by sequence number.
 
     \b
     kvctl msg ack bob phone 1 3
     kvctl msg ack bob phone --through 3
     """
     if not seqs and not through_seq:
-        raise click.UsageError("give numbers, or --through")
+        raise click.UsageError("specify sequence numbers or --through")
     with connect(settings) as client:
         done = client.messages.acknowledge(
             user_id, device_id, through_seq=through_seq, seqs=seqs, epoch=epoch
@@ -219,15 +283,20 @@ def ack(
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="DEVICE")
 @click.argument("seqs", metavar="NUMBER...", nargs=-1, required=True, type=POSITIVE)
-@click.option("--reason", default="", metavar="TEXT", help="Kept with the dead letter.")
-@click.option("--epoch", type=REVISION, default=0, help="Of the device's session, if it has one.")
+@click.option(
+    "--reason",
+    default="",
+    metavar="TEXT",
+    help="Failure reason to store if the message becomes a dead letter.",
+)
+@click.option("--epoch", type=REVISION, default=0, help="Epoch of the device's session, if one is open.")
 @pass_settings
 def nack(
     settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...], reason: str, epoch: int
 ) -> None:
-    """Say that messages could not be handled.
+    """Report that messages could not be processed.
 
-    They stay. The 20th failure of the oldest message of a queue makes it a dead letter.
+    The messages stay queued. The oldest message in a queue becomes a dead letter on its 20th failure.
 
     \b
     kvctl msg nack bob phone 3 --reason "cannot be decrypted"
@@ -247,7 +316,7 @@ def nack(
 @consistency_option
 @pass_settings
 def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
-    """Show how the queue of a device stands.
+    """Show the counters of a device's queue.
 
     next_seq - 1 = live + acked + expired + collapsed + dead + purged + skipped
 
@@ -262,11 +331,11 @@ def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 
 @msg.command(cls=Command)
 @click.argument("user_id", metavar="[USER]", default="")
-@click.option("--nonempty", is_flag=True, help="Only those that hold something.")
+@click.option("--nonempty", is_flag=True, help="List only queues that are not empty.")
 @consistency_option
 @pass_settings
 def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: Consistency) -> None:
-    """List the queues of a user, or of all users; with -o json one object a line.
+    """List the queues of one user or of all users.
 
     \b
     kvctl msg queues --nonempty
@@ -281,7 +350,7 @@ def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: Con
 @click.argument("device_id", metavar="DEVICE")
 @pass_settings
 def purge(settings: Settings, *, user_id: str, device_id: str) -> None:
-    """Delete all messages of a queue, also those that are scheduled.
+    """Delete all queued and scheduled messages of a device.
 
     \b
     kvctl msg purge bob phone

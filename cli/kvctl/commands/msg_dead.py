@@ -20,9 +20,10 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def dead() -> None:
-    """Look after messages that could not be delivered.
+    """List, redrive and delete dead letters.
 
-    The 20th failure of the oldest message of a queue makes it a dead letter, so that the others go on.
+    The oldest message in a queue becomes a dead letter on its 20th failure, so that it does not block later
+    messages.
 
     \b
     kvctl msg dead list bob phone
@@ -36,7 +37,7 @@ def dead() -> None:
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
-    """List the dead letters of a device, oldest first; with -o json one object a line.
+    """List a device's dead letters, oldest first.
 
     \b
     kvctl msg dead list bob phone
@@ -59,7 +60,9 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
 @pass_settings
 def redrive(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...]) -> None:
-    """Put dead letters back at the end of the queue; without numbers all of them.
+    """Move dead letters back to the end of the queue.
+
+    Without sequence numbers, redrives all dead letters of the device.
 
     \b
     kvctl msg dead redrive bob phone
@@ -76,7 +79,9 @@ def redrive(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
 @pass_settings
 def delete(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...]) -> None:
-    """Delete dead letters; without numbers all of them.
+    """Delete dead letters.
+
+    Without sequence numbers, deletes all dead letters of the device.
 
     \b
     kvctl msg dead delete bob phone

@@ -25,14 +25,21 @@ _PULLED = 256
 
 @click.command(cls=Command)
 @click.argument("user_id", metavar="[USER]", default="")
-@click.option("--device", "device_id", default="", help="Only the queue of this device of USER.")
-@click.option("--file", "-f", "file", type=FILE, help="Default: stdout; .gz is packed.")
+@click.option("--device", "device_id", default="", help="Export only this device's queue. Requires USER.")
+@click.option(
+    "--file",
+    "-f",
+    "file",
+    type=FILE,
+    help="Output file, compressed if its name ends in .gz (default: stdout).",
+)
 @pass_settings
 def export(settings: Settings, *, user_id: str, device_id: str, file: Path | None) -> None:
-    """Write the messages that are queued for a user, or for everybody, and leave them there.
+    """Export queued messages as JSON Lines.
 
-    One JSON object a line, as `msg import` reads it, queue by queue in their order; the field `queue` says
-    whose it is. A message for several devices is there once for each; an import of the file sends it once.
+    Writes the queues of USER, or of all users, in delivery order for 'kvctl msg import'. The messages stay
+    queued. A message appears once per device, identified by the `queue` field, but is sent only once on
+    import.
 
     \b
     kvctl msg export -f queued.jsonl.gz

@@ -23,14 +23,43 @@ from kvctl.signals import run as run_async
 
 @click.command("import", cls=Command)
 @click.argument("file", metavar="FILE")
-@click.option("--name", default="", help="Of the mark that says how far it came; default: a hash of FILE.")
-@click.option("--from-start", is_flag=True, help="Do not go on from the mark of an earlier run.")
-@click.option("--device", default="main", show_default=True, help="What a new user's device is called.")
+@click.option(
+    "--name",
+    default="",
+    help="Name of the checkpoint used to resume the import (default: a hash of FILE's contents).",
+)
+@click.option("--from-start", is_flag=True, help="Ignore the checkpoint and start from the first line.")
+@click.option("--device", default="main", show_default=True, help="Device ID to register for new users.")
 @click.option("--register/--no-register", default=True, show_default=True, help="Register unknown users.")
-@click.option("--concurrency", type=click.IntRange(1, 10_000), default=1_000, show_default=True)
-@click.option("--bad-lines", type=click.Choice(["stop", "skip"]), default="stop", show_default=True)
-@click.option("--full-queues", type=click.Choice(["stop", "skip", "wait"]), default="stop", show_default=True)
-@click.option("--patience", type=Seconds(), default=60.0, show_default=True, metavar="SECONDS")
+@click.option(
+    "--concurrency",
+    type=click.IntRange(1, 10_000),
+    default=1_000,
+    show_default=True,
+    help="Maximum number of messages in flight.",
+)
+@click.option(
+    "--bad-lines",
+    type=click.Choice(["stop", "skip"]),
+    default="stop",
+    show_default=True,
+    help="Action on an invalid or rejected line: stop with exit code 2, or report it on stderr and skip it.",
+)
+@click.option(
+    "--full-queues",
+    type=click.Choice(["stop", "skip", "wait"]),
+    default="stop",
+    show_default=True,
+    help="Action on a full queue: stop with exit code 5, skip the message, or wait for free space.",
+)
+@click.option(
+    "--patience",
+    type=Seconds(),
+    default=60.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Seconds to wait for an unavailable cluster before exiting with code 3.",
+)
 @pass_settings
 def import_(
     settings: Settings,
@@ -45,12 +74,14 @@ def import_(
     full_queues: str,
     patience: float,
 ) -> None:
-    """Send the messages of FILE: JSON lines, plain or gzip; - is stdin.
+    """Send messages from a JSON Lines file.
 
-    Users that are not known get a device. Each user and group gets messages in the order of the file, up to
-    1,000 at a time on their way. A line that was sent before is found by its id and not sent again, so an
-    import may be repeated: within a day, or from the mark that it leaves in the cluster, it goes on where it
-    was (Ctrl-C included). The mark belongs to the contents of FILE; stdin has one if it is given a name.
+    FILE may be gzip-compressed; use - for stdin. Each recipient receives its messages in file order,
+    independently of other recipients.
+
+    An interrupted import resumes from a checkpoint stored in the cluster; stdin has a checkpoint only with
+    --name. Without one, messages sent in the last 24 hours are deduplicated by ID, and older ones are sent
+    again. Ctrl-C waits for messages in flight.
 
     \b
     {"id":"m1","from":"alice","to":"bob","type":"TEXT","text":"hello"}
@@ -59,9 +90,6 @@ def import_(
     \b
     kvctl msg import messages.jsonl.gz
     zcat old/*.gz | kvctl msg import - --name old --bad-lines skip
-
-    A bad line stops the import (exit code 2), or is named on stderr and skipped. A full queue stops it (5),
-    is skipped, or waited for; a cluster that is unavailable is waited for (--patience), then it stops (3).
     """
     # A pipe can be read only once, so it has no fingerprint.
     mark = name.encode() or (b"" if file == STDIN or not Path(file).is_file() else _fingerprint(Path(file)))
@@ -113,7 +141,7 @@ async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool
 def _stopped(error: StoppedError, counts: Counts) -> Failure:
     full = getattr(error.__cause__, "reason", "") == "QUEUE_FULL"
     return Failure(
-        f"{error}\nThe lines before {counts.done + 1:,} are done; run it again to go on.",
+        f"{error}\nThe lines before {counts.done + 1:,} are done; run the import again to resume.",
         exit_code=ExitCode.REFUSED if full else ExitCode.USAGE,
         reason="QUEUE_FULL" if full else "BAD_LINE",
         line=error.number,
@@ -135,5 +163,5 @@ def _object(counts: Counts) -> dict[str, Any]:
 
 
 def _so_far(counts: Counts, raw: BinaryIO) -> tuple[float, str]:
-    waiting = f", {counts.waiting:,} wait for room" if counts.waiting else ""
+    waiting = f", {counts.waiting:,} waiting for queue space" if counts.waiting else ""
     return position_in(raw), f"{counts.done:,} lines, {counts.per_s:,.0f}/s{waiting}"

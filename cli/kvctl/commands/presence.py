@@ -24,7 +24,9 @@ _COLUMNS: Columns[Presence] = {
 
 @click.command(cls=Command)
 @click.argument("user_ids", metavar="USER...", nargs=-1, required=True)
-@click.option("--viewer", "viewer_id", required=True, metavar="USER", help="Who asks.")
+@click.option(
+    "--viewer", "viewer_id", required=True, metavar="USER", help="User on whose behalf presence is requested."
+)
 @consistency_option
 @pass_settings
 def presence(
@@ -34,9 +36,9 @@ def presence(
     viewer_id: str,
     consistency: Consistency,
 ) -> None:
-    """Tell of up to 100 users who is online, as the viewer may know.
+    """Show the online status of up to 100 users.
 
-    For a viewer whom a user has blocked the user is offline and was never seen.
+    A user who has blocked the viewer appears offline, with no last-seen date.
 
     \b
     kvctl presence alice bob --viewer carol

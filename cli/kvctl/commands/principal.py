@@ -24,10 +24,10 @@ _COLUMNS: Columns[Principal] = {
 
 @click.group(cls=CommandGroup)
 def principal() -> None:
-    """Say who calls the cluster: services and operators, with their roles.
+    """Manage principals: service and operator identities.
 
-    Each shows a token ('kvctl token add'), or a certificate with the principal's name as its common name. The
-    users of a messaging application are none: see 'kvctl device'.
+    A principal authenticates with a token ('kvctl token add') or with a client certificate whose common name
+    is the principal's name. End users are not principals; see 'kvctl device'.
 
     \b
     kvctl principal set chat-service service
@@ -38,7 +38,7 @@ def principal() -> None:
 @principal.command("list", cls=Command)
 @pass_settings
 def list_(settings: Settings) -> None:
-    """Show all principals and their roles.
+    """List principals and their roles.
 
     \b
     kvctl principal list
@@ -53,7 +53,7 @@ def list_(settings: Settings) -> None:
 @operations_option
 @pass_settings
 def set_(settings: Settings, *, name: str, roles: tuple[str, ...], operations: int) -> None:
-    """Create a principal, or replace their roles.
+    """Create a principal or replace its roles.
 
     \b
     kvctl principal set chat-service service
@@ -67,7 +67,7 @@ def set_(settings: Settings, *, name: str, roles: tuple[str, ...], operations: i
 @click.argument("name")
 @pass_settings
 def rm(settings: Settings, *, name: str) -> None:
-    """Delete a principal with their tokens.
+    """Delete a principal and its tokens.
 
     \b
     kvctl principal rm chat-service

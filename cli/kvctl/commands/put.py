@@ -22,15 +22,15 @@ from kvctl.settings import Command, Settings, pass_settings
     "file",
     type=FILE_THAT_EXISTS,
     metavar="FILE",
-    help="Take the value from a file, byte for byte.",
+    help="Read the raw value from this file.",
 )
-@click.option("--print-previous", is_flag=True, help="Also print what the key held before.")
+@click.option("--print-previous", is_flag=True, help="Also print the key's previous value.")
 @click.option(
     "--lease",
     "lease_id",
     type=POSITIVE,
     metavar="ID",
-    help="Attach the key to a lease, with which it ends.",
+    help="Attach the key to this lease. The key is deleted when the lease expires or is revoked.",
 )
 @pass_settings
 def put(
@@ -44,8 +44,8 @@ def put(
 ) -> None:
     """Store a value under a key.
 
-    The value is the argument, the content of a file, or, with - or without either, what comes from
-    stdin. Files and stdin are taken byte for byte, also with --hex.
+    Prints the new revision. The value is VALUE or the contents of --file. It is read from stdin if VALUE is -
+    or both are omitted. Files and stdin are stored as raw bytes, even with --hex.
 
     \b
     kvctl put greeting hello
@@ -72,11 +72,11 @@ def put(
 
 def _value(value: str | None, file: Path | None, *, hexadecimal: bool) -> bytes:
     if value is not None and file is not None:
-        raise click.UsageError("give the value as an argument or as --file, not both")
+        raise click.UsageError("specify either VALUE or --file, not both")
     if file is not None:
         return file.read_bytes()
     if value is not None and value != "-":
         return from_typed(value, hexadecimal=hexadecimal)
     if value is None and sys.stdin.isatty():
-        raise click.UsageError("no value: give it as an argument, as --file FILE, or on stdin")
+        raise click.UsageError("no value: pass it as an argument, with --file FILE, or on stdin")
     return sys.stdin.buffer.read()

@@ -23,11 +23,11 @@ _COLUMNS: Columns[AuthRole] = {
 
 @click.group(cls=CommandGroup)
 def role() -> None:
-    """Say what principals may do.
+    """Manage RBAC roles and their permissions.
 
-    A grant is ACCESS:keys:PREFIX, ACCESS:users:PREFIX (users and groups whose ids begin so, with all that is
-    theirs) or ACCESS:RESOURCE. Accesses are read, write and admin, each with the one before; resources are
-    cluster, auth (who may do what) and all-data (backups). What no role grants is refused.
+    A grant is ACCESS:keys:PREFIX, ACCESS:users:PREFIX (all data of users and groups whose IDs start with
+    PREFIX) or ACCESS:RESOURCE. ACCESS is read, write or admin; each level includes the previous ones.
+    RESOURCE is cluster, auth (access control) or all-data (backups). Anything not granted is denied.
 
     \b
     kvctl role set chat write:users: read:keys:config/
@@ -38,7 +38,7 @@ def role() -> None:
 @role.command("list", cls=Command)
 @pass_settings
 def list_(settings: Settings) -> None:
-    """Show all roles and what they grant.
+    """List roles and their grants.
 
     \b
     kvctl role list
@@ -52,7 +52,9 @@ def list_(settings: Settings) -> None:
 @click.argument("grants", metavar="GRANT...", nargs=-1, required=True, type=GrantType())
 @pass_settings
 def set_(settings: Settings, *, name: str, grants: tuple[Grant, ...]) -> None:
-    """Create a role, or replace all that it grants.
+    """Create a role or replace all its grants.
+
+    See 'kvctl role --help' for the grant syntax.
 
     \b
     kvctl role set chat write:users: read:keys:config/
@@ -66,7 +68,7 @@ def set_(settings: Settings, *, name: str, grants: tuple[Grant, ...]) -> None:
 @click.argument("name")
 @pass_settings
 def rm(settings: Settings, *, name: str) -> None:
-    """Delete a role: whoever has it loses what it grants.
+    """Delete a role and revoke the permissions it grants.
 
     \b
     kvctl role rm chat

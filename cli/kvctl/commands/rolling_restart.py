@@ -41,7 +41,7 @@ _BEHIND_MAX = 1_000
     type=Seconds(),
     default=10.0,
     show_default=True,
-    help="Between two nodes, in seconds.",
+    help="Seconds for which the cluster must stay healthy between restarts.",
 )
 @click.option(
     "--patience",
@@ -49,19 +49,21 @@ _BEHIND_MAX = 1_000
     type=Seconds(above=0),
     default=300.0,
     show_default=True,
-    help="Until a node serves again, in seconds.",
+    help="Maximum seconds to wait for a node to restart and recover.",
 )
 @pass_settings
 def rolling_restart(
     settings: Settings, *, command: tuple[str, ...], pause_s: float, patience_s: float
 ) -> None:
-    """Restart all nodes, one after the other, while the cluster serves.
+    """Restart all nodes one at a time, without downtime.
 
-    COMMAND restarts one, or installs a version and restarts it; its environment has KVRAFT_MEMBER_ID and
-    KVRAFT_MEMBER_HOST. The leader comes last, and hands over before. The next node is restarted when this
-    one has caught up, its log and state are those of the others, and nothing is wrong with any of them for
-    --pause seconds. At the first thing that is, it stops, and the others run on as they are. Name all nodes
-    in --endpoints.
+    Runs COMMAND for each node, with KVRAFT_MEMBER_ID and KVRAFT_MEMBER_HOST in its environment. COMMAND must
+    restart the node and may upgrade it first. The leader is restarted last, after transferring leadership.
+    List all nodes in --endpoints.
+
+    kvctl proceeds when the restarted node has caught up, its log and state match the others, and all nodes
+    have been healthy for --pause seconds. It stops with exit code 3 (UNHEALTHY) if a check fails, or 7 if
+    COMMAND fails, leaving the remaining nodes running.
 
     \b
     kvctl rolling-restart -- sh -c 'ssh $KVRAFT_MEMBER_HOST sudo systemctl restart kvraft'
@@ -69,7 +71,7 @@ def rolling_restart(
     if command[0] == "--":
         command = command[1:]
     if not command:
-        raise click.UsageError("give a command that restarts a node")
+        raise click.UsageError("specify a command that restarts a node")
     run_async(_restart_all(settings, command, pause_s, patience_s))
 
 
@@ -115,7 +117,7 @@ async def _run(command: Sequence[str], member_id: int, address: str) -> None:
         raise
     if code:
         raise Failure(
-            f"{shlex.join(command)} ended with {code} for node {member_id}; no other node is restarted",
+            f"{shlex.join(command)} exited with code {code} for node {member_id}; rolling restart aborted",
             exit_code=ExitCode.COMMAND_FAILED,
             reason="COMMAND_FAILED",
             member_id=member_id,
@@ -135,7 +137,7 @@ async def _restarted(client: Client, address: str, began_s: float, patience_s: f
         else:
             if status.uptime_ms < 1000 * passed_s:
                 return status
-            missing = "the command has ended, and the node runs as before"
+            missing = "the command finished, but the old process is still running"
         if passed_s > patience_s:
             raise _odd(f"{address} was not restarted within {patience_s:g} s: {missing}")
         await asyncio.sleep(_LOOK_S)
@@ -151,7 +153,7 @@ async def _healthy(client: Client, patience_s: float) -> Mapping[str, Status]:
         if wrong is None:
             return found
         if time.monotonic() >= until_s:
-            raise _odd(f"{wrong}; no node is restarted any more")
+            raise _odd(f"{wrong}; rolling restart aborted")
         await asyncio.sleep(_LOOK_S)
 
 
@@ -159,7 +161,7 @@ def _wrong(answers: Mapping[str, Status | KvraftError], found: Mapping[str, Stat
     """Returns what is wrong with the first node with which something is."""
     silent = [endpoint for endpoint in answers if endpoint not in found]
     if silent:
-        return f"{silent[0]} does not answer: {answers[silent[0]]}"
+        return f"{silent[0]} is unreachable: {answers[silent[0]]}"
     statuses = list(found.values())
     known = {each.header.member_id for each in statuses}
     missing = sorted({member.id for each in statuses for member in each.members} - known)
@@ -169,9 +171,9 @@ def _wrong(answers: Mapping[str, Status | KvraftError], found: Mapping[str, Stat
     for each in statuses:
         name = f"node {each.header.member_id}"
         if not each.header.leader_id:
-            return f"{name} knows no leader"
+            return f"{name} has no leader"
         if each.alarms:
-            return f"{name} says: {each.alarms[0].message}"
+            return f"{name} has an alarm: {each.alarms[0].message}"
         if each.applied_index < committed - _BEHIND_MAX:
             return f"{name} is {committed - each.applied_index:,} entries behind"
     return None

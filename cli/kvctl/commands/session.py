@@ -31,10 +31,11 @@ _COLUMNS: Columns[Session] = {
 
 @click.group(cls=CommandGroup)
 def session() -> None:
-    """Open, close, find and watch sessions: where devices are connected.
+    """Manage and watch device sessions.
 
-    A session belongs to a lease and ends with it, so that a gateway that keeps one lease alive keeps all its
-    sessions. A device has one at most; the newest wins.
+    A session records where a device is connected. It is attached to a lease and expires with it, so a gateway
+    keeps all its sessions open by renewing one lease. A device has at most one session; a new session
+    replaces the old one.
 
     \b
     lease=$(kvctl lease grant 30)
@@ -47,10 +48,31 @@ def session() -> None:
 @session.command("open", cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="DEVICE")
-@click.option("--lease", "lease_id", type=POSITIVE, required=True, metavar="ID", help="It ends with this.")
-@click.option("--gateway", "gateway_address", default="", metavar="ADDRESS", help="Who is connected to it.")
-@click.option("--info", type=BYTES, default="", metavar="DATA", help="Opaque, for the application.")
-@click.option("--fail-if-open", is_flag=True, help="Take no other session's place: exit with 1 instead.")
+@click.option(
+    "--lease",
+    "lease_id",
+    type=POSITIVE,
+    required=True,
+    metavar="ID",
+    help="Lease to attach the session to. The session expires with it.",
+)
+@click.option(
+    "--gateway",
+    "gateway_address",
+    default="",
+    metavar="ADDRESS",
+    help="Address of the gateway that the device is connected to.",
+)
+@click.option(
+    "--info",
+    type=BYTES,
+    default="",
+    metavar="DATA",
+    help="Opaque application data to store with the session.",
+)
+@click.option(
+    "--fail-if-open", is_flag=True, help="Exit with code 1 instead of replacing an existing session."
+)
 @pass_settings
 def open_(
     settings: Settings,
@@ -62,9 +84,9 @@ def open_(
     info: str,
     fail_if_open: bool,
 ) -> None:
-    """Open the session of a device and print its epoch.
+    """Open a device's session and print its epoch.
 
-    The exit code is 1 if the device is not registered, or the lease does not exist.
+    Exits with code 1 if the device is not registered or the lease does not exist.
 
     \b
     kvctl session open alice phone --lease 1234 --gateway 10.0.0.7:443
@@ -89,9 +111,9 @@ def open_(
 @click.argument("epoch", type=POSITIVE)
 @pass_settings
 def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> None:
-    """Close the session of this epoch.
+    """Close the session with the given epoch.
 
-    One that has ended, or whose place another has taken, is not touched; that is no failure.
+    Succeeds without effect if that session is already closed or has been replaced.
 
     \b
     kvctl session close alice phone 42
@@ -106,10 +128,10 @@ def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> No
 @click.argument("device_id", metavar="[DEVICE]", default="")
 @pass_settings
 def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
-    """Log a user out everywhere, or one device.
+    """Log out one or all of a user's devices.
 
-    Closes the sessions, and prints the time up to which tokens are not accepted any more. Queues are kept.
-    If a JWT issuer is configured, the user or device need not be registered.
+    Closes the sessions and prints the revocation time; tokens issued up to that time are rejected. Queues are
+    kept. If a JWT issuer is configured, the user or device need not be registered.
 
     \b
     kvctl session revoke alice
@@ -127,7 +149,9 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
 @consistency_option
 @pass_settings
 def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
-    """Show where a device is connected. The exit code is 1 if it is not.
+    """Show a device's session.
+
+    Exits with code 1 if the device has no session.
 
     \b
     kvctl session get alice phone
@@ -139,18 +163,24 @@ def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consis
 
 @session.command("list", cls=Command)
 @click.argument("user_id", metavar="[USER]", default="")
-@click.option("--lease", "lease_id", type=POSITIVE, metavar="ID", help="The sessions of a lease instead.")
+@click.option(
+    "--lease",
+    "lease_id",
+    type=POSITIVE,
+    metavar="ID",
+    help="List the sessions of this lease instead of a user's.",
+)
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency: Consistency) -> None:
-    """List the sessions of a user or of a lease; with -o json one object a line.
+    """List the sessions of a user or a lease.
 
     \b
     kvctl session list alice
     kvctl session list --lease 1234
     """
     if bool(user_id) == (lease_id is not None):
-        raise click.UsageError("give a USER or --lease ID")
+        raise click.UsageError("specify either USER or --lease ID")
     with connect(settings) as client:
         if lease_id is None:
             sessions = list(client.sessions.list(user_id=user_id, consistency=consistency).sessions)
@@ -161,28 +191,34 @@ def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency
 
 @session.command(cls=Command)
 @click.argument("user_ids", metavar="[USER]...", nargs=-1)
-@click.option("--lease", "lease_id", type=POSITIVE, metavar="ID", help="The sessions of a lease instead.")
+@click.option(
+    "--lease",
+    "lease_id",
+    type=POSITIVE,
+    metavar="ID",
+    help="Watch the sessions of this lease instead of users'.",
+)
 @click.option(
     "--from-revision",
     type=POSITIVE,
     metavar="REVISION",
-    help="Begin with what happened at this revision, not with what happens from now on.",
+    help="Replay events starting at this revision (default: only new events).",
 )
 @pass_settings
 def watch(
     settings: Settings, *, user_ids: tuple[str, ...], lease_id: int | None, from_revision: int | None
 ) -> None:
-    """Print what happens to the sessions of users, or of a lease.
+    """Watch the session events of users or a lease.
 
-    Prints a line for each event: revision, what happened, user, device, epoch, gateway. OPENED, REPLACED,
-    CLOSED, REVOKED and EXPIRED are told apart. Goes on until Ctrl-C; when a node fails it goes on at another
-    one, without missing or repeating anything.
+    Prints one line per event until Ctrl-C: revision, type, user, device, epoch and gateway. The types are
+    OPENED, REPLACED, CLOSED, REVOKED and EXPIRED. The watch fails over to another node without missing or
+    repeating events.
 
     \b
     kvctl session watch alice bob
     """
     if bool(user_ids) == (lease_id is not None):
-        raise click.UsageError("give USER... or --lease ID")
+        raise click.UsageError("specify either USER... or --lease ID")
     with connect(settings) as client:
         from kvraft.client import Compacted
 

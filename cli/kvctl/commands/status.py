@@ -38,15 +38,17 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
 
 @click.command(cls=Command)
 @click.option(
-    "--check", is_flag=True, help="Exit with 3 if a node is down, follows no leader or has an alarm."
+    "--check",
+    is_flag=True,
+    help="Exit with code 3 (UNHEALTHY) if any node is unreachable, has no leader or has an alarm.",
 )
 @pass_settings
 def status(settings: Settings, *, check: bool) -> None:
-    """Show what each node of --endpoints says about itself.
+    """Show the status and alarms of each endpoint.
 
-    Asks all of them at the same time, whether or not there is a leader. Equal APPLIED means equal
-    DIGEST on healthy nodes. STATE is what the rows take of FILE; the rest of it is free for new rows. If none
-    answers the exit code is 3; 'kvctl health' tells whether the cluster serves.
+    Queries all endpoints concurrently and works without a leader. Healthy nodes with the same APPLIED index
+    have the same DIGEST. FILE is the size of the state file, and STATE is the part in use. Exits with code 3
+    if no endpoint responds. Use 'kvctl health' to check cluster availability.
 
     \b
     kvctl --endpoints 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 status
@@ -58,7 +60,7 @@ def status(settings: Settings, *, check: bool) -> None:
         answers = client.cluster.status_of_all()
     show(settings, objects_of(answers), Table(COLUMNS, answers.items()), *_alarms(answers))
     if all(isinstance(answer, KvraftError) for answer in answers.values()):
-        raise Failure("no endpoint answers", exit_code=ExitCode.UNAVAILABLE, reason="UNAVAILABLE")
+        raise Failure("no endpoint is reachable", exit_code=ExitCode.UNAVAILABLE, reason="UNAVAILABLE")
     found = [each for each in healths(answers) if not each.is_healthy]
     if check and found:
         problems = "\n".join(f"{each.endpoint}: {each.text}" for each in found)

@@ -28,7 +28,7 @@ _COLUMNS: Columns[Token] = {
 
 @click.group(cls=CommandGroup)
 def token() -> None:
-    """Make what stands for a principal, and end it.
+    """Create, list and revoke principals' tokens.
 
     \b
     kvctl token add chat-service > chat-service.token
@@ -39,7 +39,7 @@ def token() -> None:
 @token.command("list", cls=Command)
 @pass_settings
 def list_(settings: Settings) -> None:
-    """Show all tokens, without their secrets, and when they end.
+    """List tokens and their expiry times, without secrets.
 
     \b
     kvctl token list
@@ -50,14 +50,20 @@ def list_(settings: Settings) -> None:
 
 @token.command(cls=Command)
 @click.argument("principal")
-@click.option("--days", type=click.FloatRange(0, 366, min_open=True), default=90.0, show_default=True)
-@click.option("--note", default="", metavar="TEXT", help="What it is for.")
+@click.option(
+    "--days",
+    type=click.FloatRange(0, 366, min_open=True),
+    default=90.0,
+    show_default=True,
+    help="Lifetime of the token in days.",
+)
+@click.option("--note", default="", metavar="TEXT", help="Description of the token's purpose.")
 @pass_settings
 def add(settings: Settings, *, principal: str, days: float, note: str) -> None:
-    """Make a token and print it. It cannot be shown again.
+    """Create a token and print its secret.
 
-    A principal can have four, so that the next one is in use before the last one ends. If stdout is a
-    world-readable file, its mode is set to 0600 first.
+    The secret cannot be shown again. A principal can have 4 tokens, which allows rotation without downtime.
+    If stdout is a world-readable file, its mode is set to 0600 first.
 
     \b
     kvctl token add chat-service > chat-service.token
@@ -85,7 +91,9 @@ def _protect_stdout() -> None:
 @click.argument("token_id", metavar="TOKEN")
 @pass_settings
 def rm(settings: Settings, *, token_id: str) -> None:
-    """End a token, by what 'kvctl token list' calls it. Whoever shows it is refused within a second.
+    """Revoke a token.
+
+    Use the ID shown by 'kvctl token list'. Revocation takes effect within 1 second.
 
     \b
     kvctl token rm 1dc193b631636608

@@ -58,16 +58,21 @@ _COLUMNS: Columns[_Doing] = {
 
 @click.command(cls=Command)
 @click.option(
-    "--interval", "interval_s", type=Seconds(at_least=0.1), default=1.0, show_default=True, help="In seconds."
+    "--interval",
+    "interval_s",
+    type=Seconds(at_least=0.1),
+    default=1.0,
+    show_default=True,
+    help="Refresh interval in seconds.",
 )
-@click.option("--once", is_flag=True, help="Measure for one interval, and end.")
+@click.option("--once", is_flag=True, help="Measure one interval, print it and exit.")
 @pass_settings
 def top(settings: Settings, *, interval_s: float, once: bool) -> None:
-    """Show what the nodes do, until Ctrl-C.
+    """Show live throughput and latency for each node.
 
-    Of each node of --endpoints that answers: operations a second, calls under way, how long its clients'
-    commands took (so long at most did 50 and 99 of 100), entries of the log applied a second, and how many
-    are committed and not applied yet.
+    For each reachable endpoint, shows operations per second, requests in flight, p50 and p99 command latency,
+    log entries applied per second, committed entries not yet applied, and the numbers of receivers and
+    watches. Runs until Ctrl-C.
 
     \b
     kvctl top

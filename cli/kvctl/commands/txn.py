@@ -16,14 +16,17 @@ from kvraft.api import text_files
 
 
 @click.command(cls=Command)
-@click.option("--json", "as_document", is_flag=True, help="Stdin is a JSON document.")
+@click.option(
+    "--json", "as_document", is_flag=True, help="Read the transaction as a JSON document instead of text."
+)
 @pass_settings
 def txn(settings: Settings, *, as_document: bool) -> None:
-    """Do several things at once, if comparisons hold.
+    """Run an atomic transaction from stdin.
 
-    Reads a transaction from stdin: comparisons, an empty line, requests if all of them hold, an empty
-    line, requests if one does not. It is done as a whole, as one revision, or not at all. If the
-    comparisons do not hold, the exit code is 1.
+    The input has three blocks separated by blank lines: comparisons, requests to run if all comparisons
+    succeed, and requests to run otherwise. The selected branch is applied at one revision and its results are
+    printed. Exits with code 1 if a comparison fails, or 2 on a syntax error. Warns if the success branch is
+    empty or the failure branch can never run.
 
     \b
     comparisons   version, create, mod, lease ("key") =, !=, <, > "number"
@@ -41,11 +44,11 @@ def txn(settings: Settings, *, as_document: bool) -> None:
     from kvctl.txn_text import parse_text
 
     if sys.stdin.isatty():
-        print_note("kvctl: a transaction is read from stdin, until Ctrl-D")
+        print_note("kvctl: reading a transaction from stdin; finish with Ctrl-D")
     text = _read_stdin()
     asked = parse_json(text) if as_document else parse_text(text, hexadecimal=settings.hex)
     if not (asked.compare or asked.success or asked.failure):
-        raise click.UsageError("stdin holds no transaction")
+        raise click.UsageError("stdin contains no transaction")
     if asked.failure and not asked.success and not as_document:
         warn(
             "the success branch is empty: requests after the second blank line run only if a comparison fails"

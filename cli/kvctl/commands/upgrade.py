@@ -29,17 +29,17 @@ def _levels(lowest: int, highest: int) -> object:
 
 def _told(result: FinalizeUpgradeResult, *, dry_run: bool) -> str:
     if result.feature_level == result.previous_level:
-        return f"the cluster is at feature level {result.feature_level}: nothing is to be finalized"
+        return f"the cluster is at feature level {result.feature_level}: nothing to finalize"
     verb = "would raise" if dry_run else "raised"
     return f"{verb} the feature level from {result.previous_level} to {result.feature_level}"
 
 
 @click.group(cls=CommandGroup)
 def upgrade() -> None:
-    """See which node runs which version, and end an upgrade.
+    """Show node versions and finalize a rolling upgrade.
 
-    Replace the program on one node after the other, while the cluster serves. What the new version brings is
-    refused until the upgrade is finalized; until then every node can go back to the old one.
+    Upgrade the nodes one at a time while the cluster stays available. Until the upgrade is finalized, new
+    features are disabled and any node can be rolled back.
 
     \b
     kvctl upgrade status
@@ -50,9 +50,10 @@ def upgrade() -> None:
 @upgrade.command(cls=Command)
 @pass_settings
 def status(settings: Settings) -> None:
-    """Show what each node runs, and what finalize would do.
+    """Show each node's version and preview finalization.
 
-    LEVELS are the feature levels that the version of a node can do; the cluster is at one that all can.
+    LEVELS is the range of feature levels that a node supports. The cluster runs at a level that all members
+    support.
 
     \b
     kvctl upgrade status
@@ -78,13 +79,13 @@ def status(settings: Settings) -> None:
 
 
 @upgrade.command(cls=Command)
-@click.option("--dry-run", is_flag=True, help="Only say what would come of it.")
+@click.option("--dry-run", is_flag=True, help="Show the resulting feature level without changing it.")
 @pass_settings
 def finalize(settings: Settings, *, dry_run: bool) -> None:
-    """Let the cluster use what the new version brings.
+    """Raise the feature level to enable new features.
 
-    There is no way back: a node with the old version does not start any more. Refused as long as a member
-    runs it.
+    This is irreversible: nodes with the old version can no longer start. The request is rejected while any
+    member runs the old version.
 
     \b
     kvctl upgrade finalize --dry-run

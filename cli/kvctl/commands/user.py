@@ -30,12 +30,14 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
     "CLEAN SINCE": answered(lambda each: each.clean_time or "-"),
     "BACKUPS UNTIL": answered(lambda each: each.backups_until or "-"),
 }
-_NOTE = click.option("--note", default="", metavar="TEXT", help="For the audit entry: who asks, and why.")
+_NOTE = click.option(
+    "--note", default="", metavar="TEXT", help="Note for the audit log, such as the requester and the reason."
+)
 
 
 @click.group(cls=CommandGroup, lazily={"audit": "audit.user_audit"})
 def user() -> None:
-    """Export and erase users as a whole.
+    """Export or erase all data of a user.
 
     \b
     kvctl user export alice -f alice.jsonl --note "request 17"
@@ -45,14 +47,20 @@ def user() -> None:
 
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
-@click.option("-f", "--file", metavar="FILE", type=FILE, help="Write there, privately.")
+@click.option(
+    "-f",
+    "--file",
+    metavar="FILE",
+    type=FILE,
+    help="Output file, readable only by its owner (default: stdout).",
+)
 @_NOTE
 @pass_settings
 def export(settings: Settings, *, user_id: str, file: Path | None, note: str) -> None:
-    """Write everything that is stored of a user, one JSON object a line.
+    """Export all data of a user as JSON Lines.
 
-    It is of one revision. The last line is of kind "end" and counts the others: without it the export is
-    not whole. The exit code is 1 if there is no such user.
+    The export is a snapshot at one revision. Its last line has the kind "end" and counts the other lines; an
+    export without it is incomplete. Exits with code 1 if the user does not exist.
 
     \b
     kvctl user export alice -f alice.jsonl --note "request 17"
@@ -65,16 +73,18 @@ def export(settings: Settings, *, user_id: str, file: Path | None, note: str) ->
 
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
-@click.option("--wait", is_flag=True, help="Wait until no file of any node holds anything of the user.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option(
+    "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every endpoint."
+)
+@click.option("--yes", is_flag=True, help="Erase the user without asking for confirmation.")
 @_NOTE
 @pass_settings
 def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str) -> None:
-    """Remove everything of a user, at once for every reader.
+    """Erase all data of a user.
 
-    The files of the nodes are made anew some time later (erasure_delay_ms of each node; half an hour unless
-    it was set). --wait follows that on all nodes of --endpoints, which should be the whole cluster; a node
-    that is down does it when it is back. Backups of your own are for you to delete.
+    The data becomes unreadable immediately. Each node rewrites its files after erasure_delay_ms (default: 30
+    minutes); a node that is down does so after it restarts. With --wait, list all nodes in --endpoints. You
+    must delete your own backups separately.
 
     \b
     kvctl user erase alice --note "request 18"
@@ -97,9 +107,9 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
 @click.argument("erasure_id", metavar="ID", type=POSITIVE)
 @pass_settings
 def erasure(settings: Settings, *, erasure_id: int) -> None:
-    """Show how far each node has come with an erasure.
+    """Show the progress of an erasure on each node.
 
-    The exit code is 1 while a node of --endpoints is not clean, or does not answer.
+    Exits with code 1 if any endpoint is unreachable or still has the data in its files.
 
     \b
     kvctl user erasure 42
@@ -108,7 +118,9 @@ def erasure(settings: Settings, *, erasure_id: int) -> None:
         answers = client.admin.erasure(erasure_id)
     show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), without=("header",))
     if not all(map(_is_clean, answers.values())):
-        raise Failure("not every node is clean", exit_code=ExitCode.NOT_FOUND, reason="NOT_CLEAN")
+        raise Failure(
+            "the erasure is not complete on every node", exit_code=ExitCode.NOT_FOUND, reason="NOT_CLEAN"
+        )
 
 
 def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) -> int:
@@ -118,7 +130,9 @@ def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) 
         count += 1
         is_whole = line["kind"] == "end"
     if not is_whole:
-        raise Failure("the export ended early; ask again", exit_code=ExitCode.INTERNAL, reason="INCOMPLETE")
+        raise Failure(
+            "the export was interrupted; run it again", exit_code=ExitCode.INTERNAL, reason="INCOMPLETE"
+        )
     return count
 
 

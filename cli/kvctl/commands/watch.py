@@ -26,19 +26,21 @@ VARIABLE_BYTES_MAX = 64 << 10
 
 @click.command(cls=Command)
 @click.argument("key", type=BYTES)
-@click.option("--prefix", is_flag=True, help="Watch every key that begins with KEY; '' with this: every key.")
+@click.option(
+    "--prefix", is_flag=True, help="Watch every key that starts with KEY. An empty KEY ('') matches all keys."
+)
 @click.option(
     "--start-revision",
     type=POSITIVE,
     metavar="REVISION",
-    help="Begin with the changes of this revision, not with those from now on.",
+    help="Replay changes starting at this revision (default: only new changes).",
 )
-@click.option("--previous", is_flag=True, help="Also print what the key held before.")
+@click.option("--previous", is_flag=True, help="Also print the key's previous value.")
 @click.option(
     "--exec",
     "command",
     metavar="COMMAND",
-    help="Run a command for each change, with KVRAFT_WATCH_* variables, one after the other.",
+    help="Run this command for each change, sequentially, instead of printing the change.",
 )
 @pass_settings
 def watch(
@@ -50,16 +52,18 @@ def watch(
     previous: bool,
     command: str | None,
 ) -> None:
-    """Print the changes of a key as they are made.
+    """Watch a key or prefix for changes.
 
-    Prints a line for each change: revision, PUT or DELETE, key, value. Goes on until Ctrl-C; when a node
-    fails it goes on at another one, without missing or repeating a change.
+    Prints one tab-separated line per change until Ctrl-C: revision, PUT or DELETE, key and value. The watch
+    fails over to another node without missing or repeating changes. Exits with code 5 (COMPACTED) if the
+    start revision is no longer retained.
 
-    The command of --exec gets the value on stdin, byte for byte, and these variables, in which what cannot
-    be printed is escaped (--hex: hexadecimal): KVRAFT_WATCH_REVISION, KVRAFT_WATCH_EVENT_TYPE,
-    KVRAFT_WATCH_KEY, KVRAFT_WATCH_VALUE and, with --previous, KVRAFT_WATCH_PREVIOUS_VALUE. It is run
-    without a shell. If it fails, the watch ends. A signal that ends the watch is passed on to a command that
-    runs, whose exit code is then the answer.
+    The --exec command runs without a shell and receives the raw value on stdin. Its environment contains
+    KVRAFT_WATCH_REVISION, KVRAFT_WATCH_EVENT_TYPE, KVRAFT_WATCH_KEY, KVRAFT_WATCH_VALUE and, with --previous,
+    KVRAFT_WATCH_PREVIOUS_VALUE. These are escaped (hexadecimal with --hex) and omitted above 64 KiB.
+
+    If the command fails, kvctl prints the revision to resume from and exits with code 7. A termination signal
+    is forwarded to a running command, and kvctl then exits with that command's code.
 
     \b
     kvctl watch greeting
@@ -94,7 +98,7 @@ def _keys(settings: Settings, key: str, *, prefix: bool) -> KeyRange:
     if prefix:
         return KeyRange.prefix(wanted)
     if not wanted:
-        raise click.UsageError("the key is empty; give --prefix as well to watch every key")
+        raise click.UsageError("the key is empty; add --prefix to watch every key")
     return KeyRange.single(wanted)
 
 
@@ -102,9 +106,9 @@ def _arguments(command: str) -> list[str]:
     try:
         arguments = shlex.split(command)
     except ValueError as error:
-        raise click.UsageError(f"--exec {command!r} is not a command: {error}") from None
+        raise click.UsageError(f"cannot parse --exec {command!r}: {error}") from None
     if not arguments:
-        raise click.UsageError("--exec is empty; give a command")
+        raise click.UsageError("--exec is empty; specify a command")
     return arguments
 
 
@@ -139,8 +143,8 @@ def _run(arguments: list[str], event: Event, settings: Settings) -> None:
         click.get_current_context().exit(ended.exit_code)
     if code:
         raise Failure(
-            f"{shlex.join(arguments)} ended with {code} at revision {event.revision}; to go on, "
-            f"watch with --start-revision {event.revision}",
+            f"{shlex.join(arguments)} exited with code {code} at revision {event.revision}; resume with "
+            f"--start-revision {event.revision}",
             exit_code=ExitCode.COMMAND_FAILED,
             reason="COMMAND_FAILED",
             revision=event.revision,

@@ -48,7 +48,7 @@ def open_etcd(url: str, options: Options) -> Iterator[Source]:
         parts = urlsplit(url)
         host = parts.hostname
         if not host:
-            raise ValueError("it has no host")
+            raise ValueError("the host is missing")
         address = f"{f'[{host}]' if ':' in host else host}:{parts.port or 2379}"
     if parts.path.strip("/") or parts.query:
         warn("the path and query of an etcd address are ignored; select keys with --prefix")
@@ -138,7 +138,7 @@ def _gateway(url: str, tls: TlsFiles) -> Iterator[Call]:
         except (HTTPException, ValueError):
             result = None
         if not isinstance(result, dict) or (path == "kv/range" and "header" not in result):
-            raise OSError(f"{url} does not answer as etcd's JSON gateway does; check the port")
+            raise OSError(f"{url} is not an etcd JSON gateway; check the port")
         return result
 
     yield call

@@ -126,7 +126,7 @@ def _is_cluster(server: Any) -> bool:
     except ResponseError:
         return bool(server.info("cluster").get("cluster_enabled"))
     except TypeError as error:  # the client checks query parameters on its first connection
-        raise click.UsageError(f"the address is wrong: {error}") from None
+        raise click.UsageError(f"invalid address: {error}") from None
     return b"cluster" in hello
 
 
@@ -152,6 +152,6 @@ def _read(server: Any, keys: list[bytes]) -> Iterator[Item]:
             yield BadLineError(f"key {key[:80]!r} is forbidden by the Redis ACL: {error}")
         elif "WRONGTYPE" in str(error):
             name = kind.decode() if isinstance(kind, bytes) else "collection"
-            yield BadLineError(f"key {key[:80]!r} is a {name}, and not one value")
+            yield BadLineError(f"key {key[:80]!r} has the unsupported type {name}")
         else:
             raise OSError(_RESHARDED) if isinstance(error, AskError) else error

@@ -49,4 +49,4 @@ def parsing_address() -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise click.UsageError(f"the address is wrong: {error}") from None
+        raise click.UsageError(f"invalid address: {error}") from None
