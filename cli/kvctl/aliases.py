@@ -28,12 +28,12 @@ SAME_IN_GROUPS = {"ls": "list", "remove": "rm", "delete": "rm", "create": "add"}
 
 ANY = ""
 """Any word that is no command."""
-_BY_ITSELF = "no command is needed; nodes compact their history automatically"
+_BY_ITSELF = "nothing: nodes compact their history automatically"
 HINTS: dict[Words, str] = {
     # etcdctl
     ("endpoint",): "kvctl health, kvctl status",
     ("endpoint", "hashkv"): "kvctl status (DIGEST)",
-    ("alarm", "disarm"): "no command is needed; an alarm clears automatically when its cause is resolved",
+    ("alarm", "disarm"): "nothing: an alarm clears automatically when its cause is resolved",
     ("snapshot",): "kvctl backup create FILE",
     ("snapshot", "restore"): "kvraft restore FILE",
     ("backup", ANY): "kvctl backup create FILE",

@@ -132,7 +132,7 @@ _KINDS: dict[type[Any], str] = {int: "number", bool: "true or false", str: "stri
 
 def _txn(txn: _Object) -> Txn:
     if txn.path.count("txn") == _DEPTH_MAX:
-        raise txn.error("", f"is too deep: transactions can be nested at most {_DEPTH_MAX} levels")
+        raise txn.error("", f"is too deep: the maximum nesting depth is {_DEPTH_MAX}")
     parsed = Txn(
         compare=txn.objects("compare", _compare),
         success=txn.objects("success", _operation),

@@ -30,7 +30,7 @@ def test_alarms_are_told_with_their_time_and_what_to_do(run: Run, node: FakeNode
 
 def test_no_alarm_is_told_to_people_only(run: Run) -> None:
     result = run("alarm", "list")
-    assert (result.exit_code, result.stdout, result.stderr) == (0, "", "nothing is wrong\n")
+    assert (result.exit_code, result.stdout, result.stderr) == (0, "", "no active alarms\n")
     assert run("alarm", "list", "-o", "json").stdout == ""
 
 

@@ -20,4 +20,4 @@ def test_a_damaged_file_is_named(served: Served, tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_bytes(written(parts())[:-1])
     result = served.run("backup", "verify", str(file))
-    assert (result.exit_code, f"{file}: the backup was cut off" in result.stderr) == (1, True)
+    assert (result.exit_code, f"{file}: the backup is truncated" in result.stderr) == (1, True)

@@ -19,11 +19,11 @@ def test_create_change_delete(run: Run, node: FakeNode) -> None:
 def test_a_comparison_that_does_not_hold(run: Run, node: FakeNode) -> None:
     absent = run("cas", "k", "--expect", "7", "v")
     assert (absent.exit_code, absent.stdout) == (1, "")
-    assert absent.stderr == "kvctl: nothing was changed: k does not exist, expected was revision 7\n"
+    assert absent.stderr == "kvctl: nothing was changed: k does not exist, expected revision 7\n"
     node.put(b"k", b"v")
     present = run("cas", "k", "--expect", "0", "v")
     assert present.exit_code == 1
-    assert present.stderr == "kvctl: nothing was changed: k is at revision 1, expected was no such key\n"
+    assert present.stderr == "kvctl: nothing was changed: k is at revision 1, expected no such key\n"
 
 
 def test_as_json(run: Run, node: FakeNode) -> None:

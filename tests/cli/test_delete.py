@@ -50,7 +50,7 @@ def test_a_range(run: Run, filled: FakeNode) -> None:
 def test_every_key_is_deleted_only_when_it_is_meant(run: Run, filled: FakeNode) -> None:
     refused = run("del", "--prefix", "")
     assert (refused.exit_code, filled.calls) == (2, [])
-    assert "say --yes" in refused.stderr
+    assert "pass --yes" in refused.stderr
     assert run("del", "--prefix", "", "--yes").stdout == "deleted 11 keys, revision 12\n"
 
 
@@ -64,7 +64,7 @@ def test_a_failure_on_the_way_says_how_far_it_came(run: Run, filled: FakeNode) -
     filled.fail_after("DeleteRange", 1, Failure(code=grpc.StatusCode.INTERNAL, reason="INTERNAL"))
     result = run("del", "--prefix", "a/")
     assert result.exit_code == 6
-    assert "Before that 4 keys of the range were deleted." in result.stderr
+    assert "4 keys in the range were deleted before the error." in result.stderr
 
 
 @pytest.mark.parametrize("arguments", [[], ["k", "--prefix", "p"], ["--prefix", "p", "--range", "a", "b"]])

@@ -28,8 +28,8 @@ def test_without_a_majority_the_exit_code_is_3_and_each_endpoint_is_told(
     flags = ["--endpoints", f"{server.endpoint},{dead}", "--timeout", "0.5"]
     result = run(*flags, "health")
     assert result.exit_code == 3
-    assert f"{dead}  does not answer (CONNECT_FAILED)" in result.stdout
-    assert "knows no leader" in result.stdout
+    assert f"{dead}  unreachable (CONNECT_FAILED)" in result.stdout
+    assert "no leader" in result.stdout
     answer = json.loads(run(*flags, "health", "-o", "json").stdout)
     assert (answer["serves"], answer["healthy"]) == (False, False)
     assert run(*flags, "status").exit_code == 0
@@ -38,8 +38,8 @@ def test_without_a_majority_the_exit_code_is_3_and_each_endpoint_is_told(
     get = run(*flags, "get", "k")
     assert get.exit_code == 3
     lines = get.stderr.splitlines()
-    assert "knows no leader" in lines[-2]
-    assert lines[-1] == f"  {dead}: does not answer (CONNECT_FAILED)"
+    assert "no leader" in lines[-2]
+    assert lines[-1] == f"  {dead}: unreachable (CONNECT_FAILED)"
 
 
 def test_a_node_that_is_down_is_told_and_minded_by_status_alone(run: Run, server: FakeServer) -> None:

@@ -74,5 +74,5 @@ def test_a_log_that_begins_later_is_compared_from_there() -> None:
 
 def test_who_does_not_catch_up_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_comparison, "TRY_AGAIN_S", 0)
-    with pytest.raises(log_comparison.Failure, match="one lags"):
+    with pytest.raises(log_comparison.Failure, match="one is lagging"):
         compared(Nodes([LOG, LOG[:20], LOG]))

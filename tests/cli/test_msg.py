@@ -72,7 +72,7 @@ def test_pull_and_ack(served: Served) -> None:
         served.run("msg", "send", "alice", "bob", text)
     pulled = served.run("msg", "pull", "bob", "phone", "--max", "2")
     assert [line.split("  ")[-1] for line in pulled.stdout.splitlines()] == ["alice: one", "alice: two"]
-    assert pulled.stderr == "there are more; go on with --after 2\n"
+    assert pulled.stderr == "more messages are queued; continue with --after 2\n"
     acknowledged = served.run("msg", "ack", "bob", "phone", "3", "--through", "1").stdout
     assert acknowledged == "acknowledged 2; everything through 1 is gone\n"
     assert served.run("msg", "ack", "bob", "phone").exit_code == 2
@@ -116,7 +116,7 @@ def test_an_outcome_that_is_unknown_names_the_id_to_send_again(served: Served) -
     served.node.node.lost_answers = 100
     lost = served.run("--timeout", "0.5", "msg", "send", "alice", "bob", "hello")
     assert lost.exit_code == 4
-    again = re.search(r"--id ([0-9a-f]{32}):", lost.stderr)
+    again = re.search(r"--id ([0-9a-f]{32});", lost.stderr)
     assert again is not None
     served.node.node.lost_answers = 0
     served.node.node.refusal = None

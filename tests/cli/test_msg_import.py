@@ -105,7 +105,7 @@ def test_a_bad_line_stops_it_and_the_next_run_goes_on_there(served: Served, tmp_
     result = served.run("msg", "import", file)
 
     assert result.exit_code == 2
-    assert "line 2: it is no JSON" in result.stderr
+    assert "line 2: invalid JSON" in result.stderr
     assert "The lines before 2 are done" in result.stderr
     assert imported(served, file, "--bad-lines", "skip") == counts(lines=3, resumed=1, sent=1, skipped=1)
     assert received(served) == ["m1", "m3"]
@@ -182,18 +182,18 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
             (json.dumps(line(1, time=time)), "`time`")
             for time in (True, "2024", "01/02/2024", 202404030513, "20240403051332", "2024-04-03+02:00")
         ),
-        (json.dumps(line(1, text=None)), "no `text`"),
+        (json.dumps(line(1, text=None)), "missing `text`"),
         (json.dumps(line(1, time=float("nan"))), "`time` is not a string or a number"),
-        ("[]", "no JSON object"),
-        ("{}", "needs `to` or `group`"),
-        ('{"to":"b","group":"g"}', "not both"),
-        ('{"to":"b"}', "no `id`"),
+        ("[]", "not a JSON object"),
+        ("{}", "`to` and `group` is required"),
+        ('{"to":"b","group":"g"}', "exactly one of"),
+        ('{"to":"b"}', "missing `id`"),
         ('{"to":"b","id":1.5}', "`id` is 1.5"),
         ('{"to":"b","id":"1","from":"a","type":"SMELL"}', "`type` is 'SMELL'"),
-        ('{"to":"b","id":"1","from":"a","payload":"?"}', "no base64"),
+        ('{"to":"b","id":"1","from":"a","payload":"?"}', "not valid base64"),
         ('{"to":"b","id":"1","from":"a","payload":"b2xk","text":"new"}', "`text` and `payload`"),
         ('{"to":"b","id":"1","from":"a","time":"soon"}', "`time`"),
-        ('{"to":"b","id":"1","from":"a","media":{}}', "no `uri`"),
+        ('{"to":"b","id":"1","from":"a","media":{}}', "missing `uri`"),
         ('{"to":"b","id":"1","from":"a","media":{"uri":"u","sha256":"x"}}', "`media`"),
     ],
 )

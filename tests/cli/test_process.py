@@ -40,7 +40,7 @@ def test_exit_code_and_a_silent_grpc() -> None:
     result = kvctl(None, "get", "k", "--timeout", "0.1")
     assert (result.returncode, result.stdout) == (3, b"")
     assert result.stderr.startswith(b"kvctl: Get at ")
-    assert result.stderr.endswith(b"\nTried again for 0.1 s.\n")
+    assert result.stderr.endswith(b"\nRetried for 0.1 s.\n")
 
 
 def test_version() -> None:

@@ -147,7 +147,7 @@ def test_redis_gives_its_strings_and_names_the_rest(served: Served, redis: Redis
     url = redis.url() + "/0"
     redis.lpush("list", "x")
     stopped = served.run("import", url)
-    assert (stopped.exit_code, "key b'list' is a list, and not one value" in stopped.stderr) == (2, True)
+    assert (stopped.exit_code, "key b'list' has the unsupported type list" in stopped.stderr) == (2, True)
     assert served.run("import", url, "--from-line", "2").exit_code == 2
     taken = served.run("import", url, "--bad-lines", "skip", "-o", "json")
     assert json.loads(taken.stdout) == {
@@ -173,11 +173,11 @@ def test_what_is_no_source_is_named(served: Served) -> None:
     for url, told in (
         (
             f"etcd://{served.node.endpoints}",
-            "does not answer as etcd's JSON gateway does",
+            "is not an etcd JSON gateway",
         ),  # it speaks gRPC alone
         (f"redis://{served.node.endpoints}/users", "not a database number"),
-        ("etcd://127.0.0.1:99999", "the address is wrong"),
-        ("redis://127.0.0.1:many", "the address is wrong"),
+        ("etcd://127.0.0.1:99999", "invalid address"),
+        ("redis://127.0.0.1:many", "invalid address"),
     ):
         refused = served.run("import", url)
         assert (refused.exit_code, told in refused.stderr) == (2, True), refused.stderr

@@ -56,7 +56,7 @@ def test_what_nobody_expected_is_exit_code_6_and_says_how_to_see_more(server: Fa
     line = f"{sys.executable} -c '{broken}' get k"
     result = shell(server, line)
     assert result.returncode == ExitCode.INTERNAL
-    assert "ZeroDivisionError: division by zero. With KVRAFT_DEBUG=1" in result.stderr
+    assert "ZeroDivisionError: division by zero. Set KVRAFT_DEBUG=1" in result.stderr
     assert "Traceback" not in result.stderr
     assert "Traceback" in shell(server, f"KVRAFT_DEBUG=1 {line}").stderr
 

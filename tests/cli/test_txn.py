@@ -176,27 +176,30 @@ def test_a_json_document(run: Run) -> None:
 
 
 MISTAKES = {
-    "nothing": ("\n\n\n", "stdin holds no transaction"),
+    "nothing": ("\n\n\n", "stdin contains no transaction"),
     "no comparison": ('("k") = 1', 'line 1, column 1: expected a comparison, such as version("key") = "0"'),
-    "unknown side": ('exists("a")\nage("k") = 1', "line 2, column 1: age cannot be compared; version,"),
+    "unknown side": ('exists("a")\nage("k") = 1', "line 2, column 1: unknown comparison age; use version,"),
     "no parenthesis": ("version k", 'line 1, column 9: expected ("key")'),
     "no key": ("version()", "line 1, column 9: expected a key"),
     "not closed": ('version("k" = 1', "line 1, column 13: expected )"),
     "no relation": ('version("k") 1', "line 1, column 14: expected =, !=, < or >"),
     "no operand": ('value("k") =', "line 1, column 13: expected a value"),
-    "no number": ('version("k") = "x"', "line 1, column 16: expected a version, and 'x' is no whole number"),
+    "no number": ('version("k") = "x"', "line 1, column 16: expected a version, but 'x' is not an integer"),
     "large number": (f'mod("k") = {1 << 64}', "line 1, column 12: a mod is too large"),
     "long number": (f'mod("k") = {"9" * 5_000}', "line 1, column 12: a mod is too large"),
-    "too much": ('version("k") = 1 2', "line 1, column 18: '2' is too much"),
-    "open quote": ('\nput k "v', "line 2, column 7: a quote without an end"),
-    "unknown escape": ('\nput k "a\\q"', "line 2, column 7: \\q is no escape"),
-    "unknown request": ("\nset k v", "line 2, column 1: set is no request; put, get and del are"),
+    "too much": ('version("k") = 1 2', "line 1, column 18: unexpected trailing text '2'"),
+    "open quote": ('\nput k "v', "line 2, column 7: unterminated quote"),
+    "unknown escape": ('\nput k "a\\q"', "line 2, column 7: invalid escape \\q"),
+    "unknown request": ("\nset k v", "line 2, column 1: unknown request set; use put, get or del"),
     "no value": ("\nput k", "line 2, column 6: expected a value"),
     "unknown option": ("\nget k --lease 1", "line 2, column 7: get has no option --lease"),
     "no option value": ("\nput k v --lease", "line 2, column 16: expected a number"),
-    "limit alone": ("\nget k --limit 1", "--limit is of --prefix"),
-    "previous of many": ("\ndel k --prefix --print-previous", "--print-previous is of a single key"),
-    "fourth block": ("\n\n\nget k", "line 4, column 1: a transaction has three blocks"),
+    "limit alone": ("\nget k --limit 1", "--limit requires --prefix"),
+    "previous of many": (
+        "\ndel k --prefix --print-previous",
+        "--print-previous cannot be combined with --prefix",
+    ),
+    "fourth block": ("\n\n\nget k", "line 4, column 1: unexpected fourth block"),
 }
 
 
@@ -215,25 +218,28 @@ def test_what_is_not_hexadecimal_is_told_with_its_place(run: Run) -> None:
 
 DOCUMENT_MISTAKES: dict[str, tuple[Any, str]] = {
     "no object": ([], "the document is not an object"),
-    "unknown field": ({"compares": []}, "compares is not known"),
+    "unknown field": ({"compares": []}, "compares is not a known field"),
     "no array": ({"success": {}}, "success is not of type array"),
     "no compare": ({"compare": [1]}, "compare[0] is not an object"),
-    "compares nothing": ({"compare": [{"key": "k"}]}, "compare[0] compares nothing"),
+    "compares nothing": ({"compare": [{"key": "k"}]}, "compare[0] has no comparison target"),
     "compares twice": (
         {"compare": [{"key": "k", "version": 1, "lease_id": 0}]},
         "compare[0].lease_id is not",
     ),
     "relation": (
         {"compare": [{"key": "k", "version": 1, "relation": "=="}]},
-        "compare[0].relation is none of",
+        "compare[0].relation must be =, !=",
     ),
     "bool": ({"compare": [{"key": "k", "version": True}]}, "compare[0].version is not of type number"),
     "negative": ({"compare": [{"key": "k", "version": -1}]}, "compare[0].version is not a number from 0"),
-    "exists of a range": ({"compare": [{"prefix": "k", "exists": True}]}, "compare[0].exists is of a key"),
+    "exists of a range": (
+        {"compare": [{"prefix": "k", "exists": True}]},
+        "compare[0].exists requires a single key",
+    ),
     "key and prefix": ({"compare": [{"key": "k", "prefix": "k", "version": 1}]}, "compare[0].prefix is not"),
     "prefix and start": (
         {"success": [{"range": {"prefix": "k", "start": "k"}}]},
-        "success[0].range.prefix is given together with start or end",
+        "success[0].range.prefix cannot be combined with start or end",
     ),
     "unknown request": ({"success": [{"set": {}}]}, "success[0] is not one of put, get, delete, range,"),
     "two requests": ({"success": [{"get": {"key": "a"}, "put": {}}]}, "success[0] is not one of"),
@@ -265,8 +271,8 @@ def test_what_is_not_json_is_told_with_line_and_column(run: Run) -> None:
     ("document", "message"),
     [
         ('{"compare": [{"key": "k", "version": %s}]}' % ("9" * 5_000), "too many digits"),
-        ('{"success": [{"txn": ' * 8 + "{}" + "}]}" * 8, "txn is too deep: at most 8 transactions"),
-        ("[" * 100_000, "too much lies inside each other"),
+        ('{"success": [{"txn": ' * 8 + "{}" + "}]}" * 8, "txn is too deep: the maximum nesting depth is 8"),
+        ("[" * 100_000, "nested too deeply"),
     ],
     ids=["digits", "transactions", "arrays"],
 )

@@ -96,7 +96,7 @@ def test_what_was_done_is_listed(served: Served) -> None:
 def test_a_check_says_what_is_wrong_and_fails(served: Served) -> None:
     sound = served.run("check")
     assert sound.exit_code == 0
-    assert sound.stdout.endswith("nothing wrong\n")
+    assert sound.stdout.endswith("no violations\n")
     served.node.node.state.rows[keys.due_key(1, "nobody", "phone")] = b""
     broken = served.run("check")
     assert broken.exit_code == 1

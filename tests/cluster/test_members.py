@@ -112,11 +112,13 @@ def test_all_nodes_are_restarted_one_by_one_and_a_sick_one_ends_that(tmp_path: P
                 await load.more(20)
             await load.assert_nothing_lost()
 
-            with pytest.raises(AssertionError, match=r"ended with 1 for node \d; no other node is restarted"):
+            with pytest.raises(
+                AssertionError, match=r"exited with code 1 for node \d; rolling restart aborted"
+            ):
                 await run("kvctl", *rolling, "--", "false")
             sick, _ = await cluster.followers()
             await cluster.kill(sick)
-            with pytest.raises(AssertionError, match="does not answer"):
+            with pytest.raises(AssertionError, match="is unreachable"):
                 await run("kvctl", *rolling, *ask)
             assert list((tmp_path / "asked").iterdir()) == []
 

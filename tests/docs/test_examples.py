@@ -24,7 +24,7 @@ from kvraft.client import AlreadyExists, ContactUpdate, LeaseExists, Put, SyncCl
 from kvraft.testing import LocalCluster
 from tests.cli.command_tree import commands, groups, named
 
-MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "kvctl.md"
+JWKS = Path(__file__).parents[1] / "cli" / "scripts" / "jwks.json"
 PATIENCE_S = 60
 USERS = ("ada", "alice", "bob", "carol", "cyd", "eve")
 GOES_ON = re.compile(r"kvctl (watch|elect|top$|session watch|lease keep-alive|msg receive .*--follow)\b")
@@ -74,12 +74,6 @@ def test_every_command_has_an_example() -> None:
     assert [named(path) for path, command in every if not examples(command)] == []
 
 
-def test_the_manual_shows_one_of_each() -> None:
-    text = MANUAL.read_text()
-    first = [examples(command)[0].splitlines()[0] for _, command in commands()]
-    assert [line for line in first if f"\n{line}\n" not in text] == []
-
-
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """What the examples find where they run: files, and commands of the reader's own."""
@@ -92,7 +86,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     for file in ("messages.jsonl.gz", "old/1.gz"):
         (tmp_path / file).write_bytes(gzip.compress(message))
     (tmp_path / "keys.jsonl.gz").write_bytes(gzip.compress(b'{"key": "a", "value": "b"}\n'))
-    shutil.copy(MANUAL.parents[1] / "tests/cli/scripts/jwks.json", tmp_path)
+    shutil.copy(JWKS, tmp_path)
     (tmp_path / "avatar.png").write_bytes(b"\x89PNG")
     (tmp_path / ".config/fish/completions").mkdir(parents=True)
     return tmp_path

@@ -40,7 +40,7 @@ def health(settings: Settings, *, cluster: bool) -> None:
     show(settings, _object(failure, found), *lines)
     if failure is not None:
         raise Failure(
-            f"the cluster does not serve: {failure}", exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY"
+            f"the cluster is unavailable: {failure}", exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY"
         )
 
 

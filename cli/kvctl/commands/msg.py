@@ -74,7 +74,11 @@ def msg() -> None:
 @click.option("--media", metavar="URI", help="URI of an externally stored voice note, video or image.")
 @click.option("--conversation", default="", metavar="ID", help="Application-defined conversation ID.")
 @click.option(
-    "--ttl", "ttl_s", type=TTL, metavar="SECONDS", help="Expire the message after this many seconds."
+    "--ttl",
+    "ttl_s",
+    type=TTL,
+    metavar="SECONDS",
+    help="Expire the message this many seconds after it is queued.",
 )
 @click.option(
     "--delay", "delay_s", type=Seconds(), metavar="SECONDS", help="Delay delivery by this many seconds."
