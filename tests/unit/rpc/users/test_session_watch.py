@@ -240,7 +240,7 @@ def test_a_node_watches_a_limited_number_of_users(service: Service) -> None:
     service.node.watches.share = Share(6)
 
     async def story(it: Story) -> None:
-        with pytest.raises(grpc.aio.AioRpcError, match="room for 6 watches"):
+        with pytest.raises(grpc.aio.AioRpcError, match="allows 6 watches"):
             await it.watch(user_ids=["a", "b", "c", "d"])
         code, info = await it.fails()
         assert (code, info.reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED")
