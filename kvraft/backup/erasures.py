@@ -78,15 +78,15 @@ def erased_after(file: Path, backup: Backup) -> set[bytes]:
             time, revision, user = _read(line.encode())
         except (ValueError, KeyError, TypeError):
             raise BackupError(
-                f"line {number} of {file} is not whole, or none of `kvctl audit export`. Take it out, and if "
-                "it told of an erasure, erase that user again when the cluster serves"
+                f"line {number} of {file} is truncated or was not written by `kvctl audit export`. Remove "
+                "it; if it recorded an erasure, erase that user again once the cluster is running"
             ) from None
         if user is None or (time, revision) <= (backup.clock, backup.revision):
             continue
         if backup.clock <= now < time:
             raise BackupError(
-                f"line {number} of {file} is of {time.isoformat()}, which has not come: the cluster's clock "
-                "was wrong. Put the right time there, or take the line out if that user may live"
+                f"line {number} of {file} has the future timestamp {time.isoformat()}: the cluster's clock "
+                "was wrong. Correct the time, or remove the line if that user may be restored"
             )
         found.add(user)
     return found

@@ -48,7 +48,7 @@ class _Sealed:
         from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
         if len(key) < KEY_BYTES_MIN:
-            raise BackupError(f"the key has {len(key)} bytes; it needs {KEY_BYTES_MIN} at least")
+            raise BackupError(f"the key has {len(key)} bytes; at least {KEY_BYTES_MIN} are required")
         derived = HKDF(algorithm=hashes.SHA256(), length=32, salt=salt, info=_MAGIC).derive(key)
         self._cipher = AESGCM(derived)
 
@@ -94,14 +94,17 @@ class FrameReader:
         self._file = file
         head = file.read(_HEAD.size)
         if head[: len(_MAGIC)] != _MAGIC[: len(head)] or not head:
-            raise BackupError("this is no backup, or one of another version")
+            raise BackupError("the file is not a backup, or has an unsupported version")
         if len(head) < _HEAD.size:
-            raise BackupError("the backup was cut off")
+            raise BackupError("the backup is truncated")
         _, is_sealed, salt = _HEAD.unpack(head)
         if is_sealed and key is None:
-            raise BackupError("the backup is encrypted: give the file of its key")
+            raise BackupError("the backup is encrypted: specify its key file")
         if key is not None and not is_sealed:
-            raise BackupError("the backup is not encrypted: anybody may have made it. Leave out the key")
+            raise BackupError(
+                "the backup is not encrypted, so the key cannot authenticate it. Omit the key to use it "
+                "anyway"
+            )
         self._sealed = None if key is None else _Sealed(key, salt)
         self._chain = _chained(b"", head)
 
@@ -112,7 +115,7 @@ class FrameReader:
             packed, chain = self._exactly(length), self._exactly(_CHAIN_BYTES)
             self._chain = _chained(self._chain, packed)
             if chain != self._chain:
-                raise BackupError(f"the backup is damaged: its part {number} is not what was written")
+                raise BackupError(f"the backup is damaged: part {number} failed its integrity check")
             yield self._unpack(number, packed)
             number += 1
 
@@ -124,7 +127,7 @@ class FrameReader:
             places.append((self._file.tell(), length))
             self._file.seek(length + _CHAIN_BYTES, os.SEEK_CUR)
         if not places:
-            raise BackupError("the backup was cut off")
+            raise BackupError("the backup is truncated")
         return self._frame_at(0, *places[0]), self._frame_at(len(places) - 1, *places[-1])
 
     def _frame_at(self, number: int, position: int, length: int) -> bytes:
@@ -137,16 +140,16 @@ class FrameReader:
         if not head:
             return 0
         if len(head) < _LENGTH.size:
-            raise BackupError("the backup was cut off")
+            raise BackupError("the backup is truncated")
         length = int(_LENGTH.unpack(head)[0])
         if not 0 < length <= FRAME_BYTES_MAX:
-            raise BackupError(f"the backup is damaged: no part of it can have {length:,} bytes")
+            raise BackupError(f"the backup is damaged: invalid part length of {length:,} bytes")
         return length
 
     def _exactly(self, length: int) -> bytes:
         data = self._file.read(length)
         if len(data) < length:
-            raise BackupError("the backup was cut off")
+            raise BackupError("the backup is truncated")
         return data
 
     def _unpack(self, number: int, packed: bytes) -> bytes:
@@ -155,7 +158,7 @@ class FrameReader:
         try:
             return zstd.ZstdDecompressor().decompress(packed, max_length=FRAME_BYTES_MAX)
         except zstd.ZstdError:
-            raise BackupError(f"the backup is damaged: its part {number} cannot be unpacked") from None
+            raise BackupError(f"the backup is damaged: part {number} cannot be decompressed") from None
 
 
 def _chained(chain: bytes, data: bytes) -> bytes:

@@ -85,14 +85,14 @@ class Contents:
             summary = part.summary
             if (summary.row_count, summary.state_digest) != (self._row_count, self._digest & MASK):
                 raise BackupError(
-                    f"the backup has {self._row_count:,} rows with digest {self._digest & MASK:016x}, and "
+                    f"the backup has {self._row_count:,} rows with digest {self._digest & MASK:016x}, but "
                     f"should have {summary.row_count:,} with digest {summary.state_digest:016x}"
                 )
             self.summary = summary
 
     def _take_rows(self, rows: backup_pb2.BackupRows) -> None:
         if len(rows.keys) != len(rows.values):
-            raise BackupError(f"{len(rows.keys)} keys of the backup have {len(rows.values)} values")
+            raise BackupError(f"a part of the backup has {len(rows.keys)} keys but {len(rows.values)} values")
         for key, value in zip(rows.keys, rows.values, strict=True):
             if key <= self._last_key:
                 raise BackupError("the rows of the backup are not in order")
@@ -104,7 +104,7 @@ class Contents:
     def finish(self) -> Backup:
         """Returns what the whole is. Raises BackupError if it is not whole."""
         if self.manifest is None or self.summary is None:
-            raise BackupError("the backup was cut off")
+            raise BackupError("the backup is truncated")
         return Backup.of(self.manifest, self.summary)
 
 
@@ -133,7 +133,7 @@ def describe(file: IO[bytes], key: bytes | None = None) -> Backup:
     """Returns what a backup says of itself, without looking at its rows. Raises BackupError."""
     first, last = (_decoded(data) for data in FrameReader(file, key).ends())
     if not first.HasField("manifest") or not last.HasField("summary"):
-        raise BackupError("the backup was cut off")
+        raise BackupError("the backup is truncated")
     return Backup.of(first.manifest, last.summary)
 
 

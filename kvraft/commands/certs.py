@@ -15,18 +15,21 @@ from kvraft.tls.files import TlsError
 
 _directory = click.argument("directory", type=click.Path(file_okay=False, path_type=Path), metavar="DIR")
 _days = click.option(
-    "--days", type=click.IntRange(1, 3_650), default=365, show_default=True, help="Its life."
+    "--days",
+    type=click.IntRange(1, 3_650),
+    default=365,
+    show_default=True,
+    help="Certificate lifetime in days.",
 )
 
 
 @click.group()
 def certs() -> None:
-    """Makes certificates for encrypted links, where there is no authority yet.
+    """Create CAs and certificates for TLS and mTLS.
 
-    DIR gets two authorities, one for callers and one for the nodes among themselves. Keep it off the nodes:
-    whoever has its keys can speak as anybody. Each node, and each caller, is given a directory of its own in
-    it. For more than a few machines use an authority that renews by itself, such as cert-manager, step-ca or
-    Vault: a node takes new files within seconds.
+    DIR holds a client CA, a peer CA, and a subdirectory for each node and client. Keep DIR off the nodes: the
+    CA keys can impersonate any client or member. For larger installations, use a CA with automatic renewal,
+    such as cert-manager, step-ca or Vault. Nodes reload changed certificate files within seconds.
 
     \b
     kvraft certs init certs --cluster chat
@@ -38,34 +41,38 @@ def certs() -> None:
 
 @certs.command()
 @_directory
-@click.option("--cluster", required=True, metavar="NAME", help="Whose authorities they are.")
+@click.option(
+    "--cluster", required=True, metavar="NAME", help="Cluster name, used in the subject of both CAs."
+)
 def init(directory: Path, cluster: str) -> None:
-    """Makes the two authorities of a cluster."""
+    """Create the client CA and the peer CA in DIR."""
     from kvraft.tls.authority import Authorities
 
     with _refusing():
         Authorities.create(directory, cluster)
-    click.echo(f"made {directory}/client-ca.pem and {directory}/peer-ca.pem; keep their keys off the nodes")
+    click.echo(
+        f"created {directory}/client-ca.pem and {directory}/peer-ca.pem; keep their keys off the nodes"
+    )
 
 
 @certs.command()
 @_directory
-@click.option("--id", "node_id", type=click.IntRange(1), required=True, help="Which member it is.")
+@click.option("--id", "node_id", type=click.IntRange(1), required=True, help="Member ID of the node.")
 @click.option(
     "--host",
     "hosts",
     multiple=True,
     required=True,
-    help="A name or address at which it is reached; repeat it.",
+    help="DNS name or IP address that clients or peers use to reach the node. Repeatable.",
 )
 @_days
 def node(directory: Path, node_id: int, hosts: tuple[str, ...], days: int) -> None:
-    """Makes what one node needs; again, to renew it."""
+    """Issue or renew a node's server and peer certificates."""
     from kvraft.tls.authority import NODE_FILES, Authorities
 
     with _refusing():
         made = Authorities(directory).certify_node(node_id, hosts, timedelta(days=days))
-    click.echo(f"made {made}: copy it to the node, and say in its configuration file (with its path there)")
+    click.echo(f"created {made}: copy it to the node and add these settings, adjusting the paths")
     for key, name in NODE_FILES.items():
         click.echo(f'{key} = "{made.absolute() / name}"')
 
@@ -75,7 +82,10 @@ def node(directory: Path, node_id: int, hosts: tuple[str, ...], days: int) -> No
 @click.argument("name")
 @_days
 def client(directory: Path, name: str, days: int) -> None:
-    """Makes what one caller needs: a service, or a person with kvctl. Again, to renew it."""
+    """Issue or renew a client certificate.
+
+    NAME identifies the service or operator. Prints the environment variables that kvctl needs to use it.
+    """
     from kvraft.tls.authority import Authorities
 
     with _refusing():
@@ -86,7 +96,7 @@ def client(directory: Path, name: str, days: int) -> None:
 @certs.command()
 @click.argument("file", type=click.Path(dir_okay=False, exists=True, path_type=Path))
 def show(file: Path) -> None:
-    """Shows whose a certificate is, where it serves, and how long it lives."""
+    """Show a certificate's subject, hosts, usage and expiry."""
     from kvraft.tls.description import describe
 
     with _refusing():

@@ -123,7 +123,7 @@ def _check_address(address: str, whose: str) -> None:
         check_address(address)
     except AddressError as error:
         raise _Refused(
-            f"{error}. {whose} needs it: stop what has it, or choose others with --base-port",
+            f"{error}. {whose} needs it: free the port, or choose other ports with --base-port",
             exit_codes.ADDRESS_IN_USE,
         ) from None
 
@@ -132,7 +132,9 @@ def _check_etcd_address(address: str) -> None:
     try:
         check_address(address)
     except (ValueError, AddressError) as error:
-        raise _Refused(f"{error}. Choose another one: --etcd HOST:PORT", exit_codes.ADDRESS_IN_USE) from None
+        raise _Refused(
+            f"{error}. Choose another address with --etcd HOST:PORT", exit_codes.ADDRESS_IN_USE
+        ) from None
 
 
 def _check_data(data_directory: Path, members: Mapping[int, MemberAddresses]) -> None:
@@ -146,8 +148,8 @@ def _check_data(data_directory: Path, members: Mapping[int, MemberAddresses]) ->
         if identity is not None and identity.founders.voters != tuple(members):
             count = len(identity.founders.voters)
             raise _Refused(
-                f"{data_directory} holds a cluster of {count} nodes, and {len(members)} were asked for: "
-                f"start it with --nodes {count}, or give the new cluster another --data-dir",
+                f"{data_directory} holds a cluster of {count} nodes, not {len(members)}: start it with "
+                f"--nodes {count}, or use another --data-dir",
                 exit_codes.DATA_DIRECTORY_REFUSED,
             )
 
@@ -241,7 +243,7 @@ async def _watch(nodes: list[_Child], gateway: _Child | None, client: Client, st
     observer.cancel()
     if not stop.done():
         stop.cancel()
-        click.echo("kvraft: no node is left", err=True)
+        click.echo("kvraft: all nodes have exited", err=True)
         codes = {node.process.returncode for node in nodes}
         code = codes.pop()
         return exit_codes.UNEXPECTED if codes or code not in exit_codes.MEANINGS else code
@@ -277,7 +279,7 @@ async def _tell_end(node: _Child) -> None:
     elif code < 0:
         node.say(f"died ({signal.Signals(-code).name}); its log is {node.log_path}")
     else:
-        meaning = exit_codes.MEANINGS.get(code, "not one of kvraft's")
+        meaning = exit_codes.MEANINGS.get(code, "not a kvraft exit code")
         node.say(f"died (exit code {code}, {meaning}); its log is {node.log_path}")
 
 

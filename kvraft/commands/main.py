@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from kvraft.commands.certs import certs
-from kvraft.config.flags import config_flags, or_refuse, read_flags
+from kvraft.config.flags import ConfigCommand, config_flags, or_refuse, read_flags
 from kvraft.config.settings import ServerConfig, as_toml
 from kvraft.config.values import read_directory
 from kvraft.console.commands import console
@@ -28,14 +28,14 @@ from kvraft.version import __version__, described
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 T = TypeVar("T")
 
-SERVE_HELP = """Runs one node until SIGTERM or Ctrl-C.
+SERVE_HELP = """Run a node until SIGTERM or Ctrl-C.
 
-A node needs an id, the name of its cluster, a data directory of its own, and, to begin a cluster, the
-list of its first members: at which address each serves clients, and at which the other members. Who belongs
-to a cluster that is there is changed by `kvctl member`; a node joins it with what `kvctl member add` prints.
+A node needs an ID, a cluster name and its own data directory. To bootstrap a cluster, give every node the
+same list of initial members. To join an existing cluster, pass the invitation from `kvctl member add` to
+--join. Use `kvctl member` for all later membership changes.
 
 \b
-Three nodes on this machine, each in a terminal of its own:
+Three nodes on this machine, each in its own terminal:
   kvraft serve --node-id 1 --data-dir data/1 --config cluster.toml
   kvraft serve --node-id 2 --data-dir data/2 --config cluster.toml
   kvraft serve --node-id 3 --data-dir data/3 --config cluster.toml
@@ -50,14 +50,14 @@ with this cluster.toml:
   ]
 
 \b
-or without a file, the same --initial-member flags for every node:
+or without a file, using the same --initial-member flags for every node:
   kvraft serve --node-id 1 --cluster-name chat --data-dir data/1 \\
     --initial-member 1=127.0.0.1:7001,127.0.0.1:7002 \\
     --initial-member 2=127.0.0.1:7003,127.0.0.1:7004 \\
     --initial-member 3=127.0.0.1:7005,127.0.0.1:7006
 
-Every flag can be a key of the file (--node-id is node_id) or a variable (KVRAFT_NODE_ID). Flags
-win over variables, variables over the file.
+Each setting is a flag (--node-id), an environment variable (KVRAFT_NODE_ID) and a key in the configuration
+file (node_id). Flags override variables, which override the file.
 
 \b
 Exit codes:
@@ -74,7 +74,7 @@ class _Directory(click.ParamType[Path]):
         try:
             path = read_directory(value)
         except ValueError as error:
-            self.fail(str(error) or "it is empty", param, ctx)
+            self.fail(str(error) or "the path is empty", param, ctx)
         try:
             is_other = path.exists() and not path.is_dir()
         except OSError as error:
@@ -90,11 +90,11 @@ def main() -> None:
     """kvraft: a replicated store for messaging back ends."""
 
 
-@main.command(help=SERVE_HELP)
+@main.command(cls=ConfigCommand, help=SERVE_HELP)
 @click.option(
     "--stop-at-eof",
     is_flag=True,
-    help="Stop when stdin ends: the node does not outlive the process that holds the other end of the pipe.",
+    help="Stop when stdin closes, so that the node cannot outlive its parent process.",
 )
 @config_flags
 def serve(
@@ -129,13 +129,15 @@ def serve(
 
 @main.group("config")
 def config_commands() -> None:
-    """Looks at a configuration without running a node."""
+    """Validate or print a node configuration."""
 
 
-@config_commands.command()
+@config_commands.command(cls=ConfigCommand)
 @config_flags
 def check(file: Path | None, initial_members: tuple[str, ...], insecure: bool, **flags: str | None) -> None:
-    """Says whether `kvraft serve` would take these flags, variables and this file.
+    """Validate a configuration without starting a node.
+
+    Takes the same settings as `kvraft serve`, and also checks the certificates. Exits with 2 on an error.
 
     \b
     kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
@@ -152,12 +154,12 @@ def check(file: Path | None, initial_members: tuple[str, ...], insecure: bool, *
     click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")
 
 
-@config_commands.command("show")
+@config_commands.command("show", cls=ConfigCommand)
 @config_flags
 def show_config(
     file: Path | None, initial_members: tuple[str, ...], insecure: bool, **flags: str | None
 ) -> None:
-    """Prints every key as `kvraft serve` would take it, as TOML, with where it was found.
+    """Print the effective settings and their sources as TOML.
 
     \b
     kvraft config show --config /etc/kvraft/kvraft.toml --node-id 1
@@ -168,28 +170,34 @@ def show_config(
 
 
 @main.command()
-@click.option("--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="How many nodes.")
+@click.option("--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="Number of nodes.")
 @click.option(
     "--data-dir",
     type=_Directory(),
     required=True,
-    help="Where the nodes keep their data; kept when they stop.",
+    help="Directory for the data and logs of the nodes. It is kept after the cluster stops.",
 )
 @click.option(
     "--base-port",
     type=click.IntRange(1, 65_000),
     default=7001,
     show_default=True,
-    help="The first of two ports for each node: clients, then peers.",
+    help="First port to use. Each node takes two consecutive ports: client, then peer.",
 )
-@click.option("--secure", is_flag=True, help="Encrypt all links; the certificates lie in DATA_DIR/certs.")
+@click.option(
+    "--secure",
+    is_flag=True,
+    help="Enable TLS on the client and peer ports. Certificates are stored in DATA_DIR/certs.",
+)
 @click.option(
     "--auth",
     is_flag=True,
     help="Use the production configuration: mTLS, RBAC with a least-privilege service role, a local JWT "
     "issuer and the gateway. Tokens are stored in DATA_DIR/auth.",
 )
-@click.option("--gateway", is_flag=True, help="Serve REST too, at the port behind those of the nodes.")
+@click.option(
+    "--gateway", is_flag=True, help="Also run the gateway, on the first port after those of the nodes."
+)
 @click.option(
     "--allow-origin",
     "origins",
@@ -204,7 +212,7 @@ def show_config(
     is_flag=False,
     flag_value="127.0.0.1:2379",
     metavar="[HOST:PORT]",
-    help="Serve etcd's clients too, here or at 127.0.0.1:2379.",
+    help="Also serve the etcd API at this address (127.0.0.1:2379 if none is given).",
 )
 def dev(
     *,
@@ -217,9 +225,10 @@ def dev(
     origins: tuple[str, ...],
     etcd_address: str | None,
 ) -> None:
-    """Runs a cluster on this machine until Ctrl-C, and keeps its data for the next time.
+    """Run a local development cluster until Ctrl-C.
 
-    Each node is a process of its own. Kill one and see what happens; start again to have it back.
+    Each node is a separate process, so you can kill one to test failover. It is restarted the next time you
+    run this command. Data is kept between runs.
     """
     check_python()
     from kvraft.commands import dev as cluster
@@ -274,12 +283,13 @@ def version() -> None:
 @click.option(
     "--data-dir",
     type=_Directory(),
-    help="An empty directory for the data of the three nodes; default: a temporary one.",
+    help="Empty directory for the data of the three nodes (default: a temporary directory).",
 )
 def demo(data_dir: Path | None) -> None:
-    """Messages for people who are offline, blocked or in a group, a killed leader, and a count.
+    """Run a messaging and failover demo on a local cluster.
 
-    Ends with exit code 0 only if nothing was lost, duplicated or out of order.
+    Sends messages to offline users, blocked users and groups, kills the leader, and counts the deliveries.
+    Exits with 0 only if no message was lost, duplicated or out of order.
     """
     check_python()
     from kvraft import demo as demonstration
@@ -295,7 +305,7 @@ def demo(data_dir: Path | None) -> None:
     except OSError as error:
         refuse(f"the directory {data_dir} cannot be used: {error}")
     if not is_empty:
-        refuse(f"--data-dir {data_dir} is not empty; the demonstration wants an empty directory")
+        refuse(f"--data-dir {data_dir} is not empty; the demo requires an empty directory")
     sys.exit(demonstration.main(data_dir))
 
 
@@ -317,7 +327,9 @@ def run() -> int:
         code = exit_codes.UNEXPECTED
     except BaseException:  # noqa: BLE001 - the end of the process
         traceback.print_exc()
-        click.echo("kvraft: an unexpected error, which is a bug: please report what is above", err=True)
+        click.echo(
+            "kvraft: unexpected error; this is a bug, please report it with the traceback above", err=True
+        )
         code = exit_codes.UNEXPECTED
     log_output.finish()
     return code

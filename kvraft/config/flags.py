@@ -18,46 +18,106 @@ from kvraft.process.usage import refuse
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 T = TypeVar("T")
 
-_FLAG_HELP = {
-    "node_id": "Which member this node is.",
-    "cluster_name": "The name of the cluster, the same on every node.",
-    "data_dir": "Where this node keeps its log and state.",
-    "join": "Join a cluster that is there, with what `kvctl member add` printed.",
-    "client_address": "Listen here for clients; default: the address in the list of members.",
-    "peer_address": "Listen here for the other members; default: the address in the list of members.",
-    "election_timeout_ms": "A new leader is sought after this long without one.",
-    "heartbeat_interval_ms": "How often a leader is heard of.",
-    "thrift_ms": "How long a busy leader may spare followers that a majority does not need.",
-    "flush_interval_ms": "How often the state is written to its files.",
-    "segment_bytes": "Size of a file of the log.",
-    "erasure_delay_ms": "How long after a user is erased the files are made anew.",
-    "log_retained_bytes": "Log kept for members that were away.",
-    "client_connections_max": "Connections that clients may have at a time.",
-    "disk_reserve_bytes": "With less free disk, writes that grow the state are refused.",
-    "state_quota_bytes": "So large may the state become; 0: as the disk lets.",
-    "memory_bytes_max": "Applied writes held in memory until they are flushed.",
-    "history_revisions_max": "Revisions whose changes are kept for watches.",
-    "history_bytes_max": "Disk that these changes may take.",
-    "history_age_ms_max": "How long these changes are kept.",
-    "tls_cert_file": "Certificate of the client port, which then speaks TLS alone.",
-    "tls_key_file": "Its key.",
-    "tls_client_ca_file": "Authorities of callers: nobody else is let in.",
-    "peer_tls_cert_file": "Certificate of this node among the members.",
-    "peer_tls_key_file": "Its key.",
-    "peer_tls_ca_file": "Authorities of the members: nobody else is let in.",
-    "local_socket": "A Unix socket whose callers may do everything, also without a token.",
-    "backup_directory": "The cluster puts a backup here by itself; the same on all nodes, or on one.",
-    "backup_interval_ms": "How often.",
-    "backup_keep": "How many of them stay.",
-    "backup_key_file": "Encrypts them; 32 random bytes or more.",
-    "backup_command": "Run with the path of each new backup behind it.",
-    "ops_address": "Serve metrics and health here, by HTTP.",
-    "slow_call_ms": "Calls that take longer are logged, with where their time went.",
-    "tracing_endpoint": "Send traces to this collector of OpenTelemetry (OTLP by HTTP).",
-    "tracing_ratio": "Of calls whose callers trace nothing, so many are traced.",
-    "log_level": "How much is logged to stderr.",
-    "log_format": "For people or for machines.",
+TOPICS: Mapping[str, Mapping[str, str]] = {
+    "Cluster": {
+        "node_id": "Member ID of this node. IDs are never reused. Required unless joining.",
+        "cluster_name": "Cluster name, the same on every node. Required unless joining.",
+        "initial_members": "ID and advertised client and peer addresses of each member of a new cluster. "
+        "Repeat the flag for each member. Required unless joining.",
+        "join": "Join an existing cluster with this invitation from `kvctl member add`. It replaces the "
+        "node ID, cluster name and initial members.",
+    },
+    "Network": {
+        "client_address": "Listen address for clients, such as 0.0.0.0:7001 (default: the advertised "
+        "address).",
+        "peer_address": "Listen address for peers (default: the advertised address).",
+        "client_connections_max": "Maximum concurrent client connections. The open file limit may lower it.",
+    },
+    "Security": {
+        "tls_cert_file": "PEM certificate of the client port, which then accepts only TLS.",
+        "tls_key_file": "PEM private key of the client port's certificate.",
+        "tls_client_ca_file": "PEM file of client CAs. Enables mTLS: clients need a certificate signed by "
+        "one of them.",
+        "peer_tls_cert_file": "PEM certificate for mTLS on incoming and outgoing peer connections.",
+        "peer_tls_key_file": "PEM private key of the peer certificate.",
+        "peer_tls_ca_file": "PEM file of peer CAs. Peers need a certificate signed by one of them.",
+        "insecure": "Allow plaintext on addresses other than loopback.",
+        "local_socket": "Path of a Unix socket that grants all permissions without a token.",
+    },
+    "Replication": {
+        "election_timeout_ms": "Election timeout in milliseconds. An election starts after 1 to 2 timeouts "
+        "without a leader. Must be at least twice the heartbeat interval, and should be several round-trip "
+        "times.",
+        "heartbeat_interval_ms": "Interval between leader heartbeats, in milliseconds.",
+        "thrift_ms": "Maximum time in milliseconds that a busy leader batches entries for followers "
+        "outside the fastest majority. If a fast follower stalls, requests see this delay once. 0 disables "
+        "the delay and uses more CPU.",
+        "log_retained_bytes": "Bytes of log retained for lagging members. Members further behind receive a "
+        "snapshot.",
+    },
+    "Storage": {
+        "data_dir": "Directory for this node's log and state, absolute or relative to the working "
+        "directory. Required.",
+        "disk_reserve_bytes": "Minimum free disk space in bytes. Below it, writes that grow the state fail "
+        "with NO_SPACE.",
+        "state_quota_bytes": "Maximum state size in bytes (0: no quota).",
+        "memory_bytes_max": "Maximum bytes of unflushed writes in memory. Further writes wait for the flush.",
+        "flush_interval_ms": "Interval between flushes to the state file, in milliseconds. Affects restart "
+        "time, not durability.",
+        "segment_bytes": "Size of a log segment file in bytes.",
+        "erasure_delay_ms": "Delay in milliseconds between erasing a user and the file rewrite that "
+        "removes the user's bytes from disk.",
+    },
+    "Watch history": {
+        "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "
+        "applies.",
+        "history_bytes_max": "Maximum size of the watch history on disk, in bytes.",
+        "history_age_ms_max": "Maximum age of the watch history, in milliseconds.",
+    },
+    "Backups": {
+        "backup_directory": "Enable scheduled backups to this directory. Use a directory shared by all "
+        "nodes, or set it on one node only.",
+        "backup_interval_ms": "Interval between scheduled backups, in milliseconds.",
+        "backup_keep": "Number of most recent, daily and weekly scheduled backups to retain.",
+        "backup_key_file": "Encrypt scheduled backups with the key in this file (at least 32 random bytes).",
+        "backup_command": "Command to run for each new backup or changed erasure list, with the file's "
+        "path as its last argument.",
+    },
+    "Monitoring": {
+        "ops_address": "HTTP listen address for metrics and health probes (default: disabled).",
+        "slow_call_ms": "Log calls slower than this many milliseconds, with a latency breakdown.",
+        "tracing_endpoint": "URL of an OpenTelemetry collector (OTLP over HTTP) that receives traces "
+        "(default: disabled).",
+        "tracing_ratio": "Fraction of calls to trace, from 0 to 1, among those without a trace context.",
+        "log_level": "Minimum level logged to stderr: debug, info, warning or error.",
+        "log_format": "Log format: text or json.",
+    },
 }
+"""The help of every setting, by topic. Also the source of docs/reference/configuration.md."""
+
+_FLAG_HELP = {key: text for topic in TOPICS.values() for key, text in topic.items()}
+
+
+def default_of(key: str) -> object:
+    """Returns the default of a setting, or None if it has none."""
+    field = next(each for each in fields(ServerConfig) if each.name == key)
+    default = field.default if field.default_factory is MISSING else field.default_factory()
+    return None if default in (MISSING, "", {}) else default
+
+
+class ConfigCommand(click.Command):
+    """A command that takes every node setting, and groups them by topic in its help."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Writes the general options, then one section per topic."""
+        records = {
+            each.name: record for each in self.get_params(ctx) if (record := each.get_help_record(ctx))
+        }
+        with formatter.section("Options"):
+            formatter.write_dl([record for name, record in records.items() if name not in _FLAG_HELP])
+        for topic, keys in TOPICS.items():
+            with formatter.section(topic):
+                formatter.write_dl([records[key] for key in keys])
 
 
 class _RenamedOption(click.Option):
@@ -71,11 +131,10 @@ class _RenamedOption(click.Option):
 
 def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -> CommandT:
     """Returns a flag for each key, as text: `kvraft.config.settings` reads and checks them all."""
-    defaults = {field.name: field.default for field in fields(ServerConfig) if field.default is not MISSING}
     for key, text in reversed(_FLAG_HELP.items()):
-        if key not in keys:
+        if key not in keys or key in ("initial_members", "insecure"):
             continue
-        default = defaults.get(key)
+        default = default_of(key)
         command = click.option(
             flag(key),
             key,
@@ -87,9 +146,9 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
         "file",
         type=click.Path(path_type=Path),
         envvar="KVRAFT_CONFIG",
-        help="TOML file with any of the keys of `kvraft serve` (KVRAFT_CONFIG).",
+        help="TOML file of node settings (environment variable: KVRAFT_CONFIG).",
     )(command)
-    command = click.option("--insecure", is_flag=True, help="Allow plaintext beyond this machine.")(command)
+    command = click.option("--insecure", is_flag=True, help=_FLAG_HELP["insecure"])(command)
     return click.option(
         flag("initial_members"),
         "--member",
@@ -97,7 +156,7 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
         cls=_RenamedOption,
         multiple=True,
         metavar="ID=CLIENT,PEER",
-        help="A first member of a new cluster, and its two addresses; once for each.",
+        help=_FLAG_HELP["initial_members"],
     )(command)
 
 

@@ -1,7 +1,7 @@
 """What a node is told: a TOML file, then KVRAFT_* variables, then flags, the later one winning.
 
 Every value is checked where it enters, so that an error can say where it was found; what concerns
-several values is checked at the end. docs/operating/operations.md lists every key.
+several values is checked at the end. docs/reference/configuration.md lists every key.
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ def reloaded(running: ServerConfig, found: ServerConfig) -> ServerConfig:
         each.name for each in fields(running) if getattr(running, each.name) != getattr(found, each.name)
     }
     if others := sorted(changed - RELOADABLE):
-        raise ConfigError(f"{', '.join(others)} changed, which needs a restart; nothing was taken")
+        raise ConfigError(f"{', '.join(others)} changed, which needs a restart; no setting was applied")
     return found
 
 
@@ -163,7 +163,7 @@ def as_toml(config: ServerConfig, sources: Mapping[str, str]) -> Iterator[str]:
     for key in KEYS:
         value = getattr(config, key)
         if key == "join" and value is not None:
-            yield "# join = ...   (whoever has the invitation can use it)"
+            yield "# join = ...   (hidden: the invitation is a secret)"
         elif value in (None, "", {}):
             yield f"# {key} is not set"
         else:
@@ -215,7 +215,7 @@ class _Found:
         except OSError as error:
             raise ConfigError(f"{path}: cannot be read: {error.strerror}") from None
         except ValueError as error:
-            raise ConfigError(f"{path}: is not TOML: {error}") from None
+            raise ConfigError(f"{path}: invalid TOML: {error}") from None
         names: dict[str, str] = {}
         for name, value in table.items():
             key = FORMER_KEYS.get(name.lower(), name.lower())
@@ -223,7 +223,7 @@ class _Found:
                 raise ConfigError(f"{path}: {names[key]} and {name} are the same setting; keep only {key}")
             if key not in KEYS:
                 raise ConfigError(
-                    f"{path}: unknown key {name!r}{did_you_mean(key, KEYS)}; the keys are {', '.join(KEYS)}"
+                    f"{path}: unknown key {name!r}{did_you_mean(key, KEYS)}; valid keys are {', '.join(KEYS)}"
                 )
             self._read(f"{path}: {name}", key, value, KEYS[key].from_toml)
 
@@ -252,8 +252,8 @@ class _Found:
         ):
             if key not in values:
                 raise ConfigError(
-                    f"{key} is not set; set it in the configuration file, by {environment_variable(key)} "
-                    f"or by {flag(key)}: {KEYS[key].allowed}"
+                    f"{key} is not set; set it in the configuration file, with {environment_variable(key)} "
+                    f"or with {flag(key)}: {KEYS[key].allowed}"
                 )
         node_id = values["node_id"]
         if "join" not in values:
@@ -274,12 +274,15 @@ class _Found:
     def _accept(self, invitation: Invitation) -> None:
         """Whoever joins need not say again what the invitation says, and may not say otherwise."""
         if "initial_members" in self._values:
-            self._refuse("join", "is set beside initial_members; a node begins a cluster or joins one")
+            self._refuse(
+                "join",
+                "cannot be combined with initial_members; a node either bootstraps a cluster or joins one",
+            )
         self._default("join", invitation, "node_id", "cluster_name", "client_address", "peer_address")
         for key in ("node_id", "cluster_name"):
             if self._values[key] != getattr(invitation, key):
                 self._refuse(
-                    key, f"is {self._values[key]!r}, and the invitation is for {getattr(invitation, key)!r}"
+                    key, f"is {self._values[key]!r}, but the invitation is for {getattr(invitation, key)!r}"
                 )
 
     def _default(self, source: str, values: MemberAddresses | Invitation, *keys: str) -> None:
@@ -297,7 +300,7 @@ class _Found:
             for address in (member.client_address, member.peer_address):
                 if address in seen:
                     self._refuse(
-                        "initial_members", f"has {address} twice; each service needs an address of its own"
+                        "initial_members", f"has {address} twice; client and peer addresses must be unique"
                     )
                 seen.add(address)
 
@@ -306,8 +309,8 @@ class _Found:
             key = "election_timeout_ms" if "election_timeout_ms" in self.sources else "heartbeat_interval_ms"
             self._refuse(
                 key,
-                f"does not fit: the election timeout ({config.election_timeout_ms} ms) must be at least "
-                f"twice the heartbeat interval ({config.heartbeat_interval_ms} ms)",
+                f"is invalid: the election timeout ({config.election_timeout_ms} ms) must be at least twice "
+                f"the heartbeat interval ({config.heartbeat_interval_ms} ms)",
             )
 
     def _check_links(self, config: ServerConfig) -> None:
@@ -321,7 +324,7 @@ class _Found:
         if config.tls_client_ca_file is not None and config.tls_client_ca_file == config.peer_tls_ca_file:
             self._refuse(
                 "peer_tls_ca_file",
-                "is also tls_client_ca_file: every caller could speak as a member; use two authorities",
+                "is also tls_client_ca_file, so any client could impersonate a member; use separate CAs",
             )
         plaintext = {
             "client_address": config.tls_cert_file is None,
@@ -329,7 +332,7 @@ class _Found:
         }
         if config.insecure:
             if not any(plaintext.values()):
-                self._refuse("insecure", "is true, and all links are encrypted; leave it out")
+                self._refuse("insecure", "is true, but both ports use TLS; remove the setting")
             return
         for key in (key for key, is_plaintext in plaintext.items() if is_plaintext):
             certificate = "tls_cert_file" if key == "client_address" else "peer_tls_cert_file"
@@ -339,10 +342,10 @@ class _Found:
                 if not is_loopback(address):
                     self._refuse(
                         where,
-                        f"has {address}, which other machines can reach, and this link would be plaintext; "
-                        f"set {certificate} and what belongs to it (`kvraft certs` makes them), use a "
-                        "loopback address such as 127.0.0.1, or, on a network you trust, set insecure = true "
-                        "(--insecure)",
+                        f"has {address}, which other machines can reach, and connections would be "
+                        f"plaintext; set {certificate} and the related TLS settings (see `kvraft certs`), "
+                        "use a loopback address such as 127.0.0.1, or, on a trusted network, set insecure "
+                        "= true (--insecure)",
                     )
 
     def _check_complete(self, *keys: str, with_them: str = "") -> None:
@@ -350,7 +353,7 @@ class _Found:
         there = [key for key in (*keys, with_them) if key in self._values]
         missing = [key for key in keys if key not in self._values]
         if there and missing:
-            self._refuse(there[0], f"is set, and {missing[0]} is not: set both or neither")
+            self._refuse(there[0], f"is set, but {missing[0]} is not: set both or neither")
 
     def _refuse(self, key: str, problem: str) -> NoReturn:
         raise ConfigError(f"{self.sources[key]} {problem}")

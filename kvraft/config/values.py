@@ -45,7 +45,7 @@ def _whole_number(minimum: int, maximum: int, unit: str, multiple_of: int = 1) -
             raise ValueError(value)
         return value
 
-    allowed = f"a whole number from {minimum:,} to {maximum:,}{unit}"
+    allowed = f"an integer from {minimum:,} to {maximum:,}{unit}"
     return ValueKind(allowed, "N", from_toml, lambda text: from_toml(int(text)))
 
 
@@ -106,7 +106,7 @@ def _read_command(value: object) -> str:
 def _read_file_path(value: object) -> Path:
     path = read_directory(value)
     if not path.is_file():
-        raise ConfigError(f"is {str(path)!r}, and there is no such file")
+        raise ConfigError(f"is {str(path)!r}, but there is no such file")
     return path
 
 
@@ -146,7 +146,7 @@ def _read_members(value: object) -> dict[int, MemberAddresses]:
                 raise ConfigError(f"{key} of a member is {table[key]!r}; it must be {kind.allowed}") from None
         node_id = fields.pop("id")
         if node_id in members:
-            raise ConfigError(f"node {node_id} is listed twice; an id belongs to one node for ever")
+            raise ConfigError(f"node {node_id} is listed twice; member IDs must be unique")
         members[node_id] = MemberAddresses(**fields)
     return members
 
@@ -166,7 +166,7 @@ _ADDRESS = ValueKind(
     "host:port, or [IPv6]:port, with a port from 1 to 65,535", "HOST:PORT", _read_address, _read_address
 )
 _DIRECTORY = ValueKind(
-    "the path of a directory, with ~user only for users there are",
+    "the path of a directory (~user must name an existing user)",
     "DIRECTORY",
     read_directory,
     read_directory,
@@ -194,7 +194,10 @@ KEYS: Mapping[str, ValueKind] = {
         _read_members_text,
     ),
     "join": ValueKind(
-        "what `kvctl member add` has printed, whole", "INVITATION", _read_invitation, _read_invitation
+        "the complete invitation printed by `kvctl member add`",
+        "INVITATION",
+        _read_invitation,
+        _read_invitation,
     ),
     "election_timeout_ms": _whole_number(50, 60_000, _MILLISECONDS),
     "heartbeat_interval_ms": _whole_number(10, 30_000, _MILLISECONDS),
@@ -216,7 +219,7 @@ KEYS: Mapping[str, ValueKind] = {
     "backup_directory": _DIRECTORY,
     "backup_interval_ms": _whole_number(5_000, LEASE_TTL_MS_MAX, _MILLISECONDS),
     "backup_keep": ValueKind(
-        'how many are kept, such as "last=7,daily=7,weekly=5"', "COUNTS", _read_retention, _read_retention
+        'retention counts, such as "last=7,daily=7,weekly=5"', "COUNTS", _read_retention, _read_retention
     ),
     "backup_key_file": ValueKind("the path of a file", "FILE", _read_file_path, _read_file_path),
     "backup_command": ValueKind("a command", "COMMAND", _read_command, _read_command),

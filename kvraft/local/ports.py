@@ -47,7 +47,7 @@ class _Block:
                     self._given += count
                     return ports
                 self._given = taken + 1 - self._first
-        raise OSError(f"no {count} free ports in a row from {self._first} to {self._first + _BLOCK}")
+        raise OSError(f"no {count} consecutive free ports from {self._first} to {self._first + _BLOCK}")
 
 
 _blocks: dict[int, _Block] = {}
@@ -67,7 +67,7 @@ def _hold_a_block() -> int:
                 continue
             name.detach()  # open until the process ends
             return first
-    raise OSError(f"other processes keep all ports from {_FIRSTS.start} to {_FIRSTS.stop}")
+    raise OSError(f"all ports from {_FIRSTS.start} to {_FIRSTS.stop} are reserved by other processes")
 
 
 def _is_free(port: int) -> bool:

@@ -51,9 +51,7 @@ def _holds(compare: command_pb2.TxnCommand.Compare, record: KvRecord | None) -> 
     """For one key, and what it holds (None: it does not exist)."""
     relates = _RELATIONS.get(compare.relation)
     if relates is None:
-        raise UnknownCommandError(
-            f"a comparison has relation {compare.relation}, which this node does not know"
-        )
+        raise UnknownCommandError(f"a comparison has the unknown relation {compare.relation}")
     numbers = record or _ABSENT
     match compare.WhichOneof("operand"):
         case "value":
@@ -69,4 +67,4 @@ def _holds(compare: command_pb2.TxnCommand.Compare, record: KvRecord | None) -> 
         case "exists":
             return relates(record is not None, compare.exists)
         case kind:
-            raise UnknownCommandError(f"a comparison is with {kind}, which this node does not know")
+            raise UnknownCommandError(f"a comparison has the unknown target {kind}")

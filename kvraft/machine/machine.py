@@ -129,7 +129,7 @@ class Machine:
             return
         if batch.version != BATCH_VERSION:
             raise UnknownCommandError(
-                f"a batch has format version {batch.version}, this node knows only {BATCH_VERSION}"
+                f"a batch has format version {batch.version}, but this node supports only {BATCH_VERSION}"
             )
         self.clock_ms = max(self.clock_ms, min(batch.time_ms, TIME_MS_MAX))
         for group in batch.groups:
@@ -262,7 +262,7 @@ class Machine:
             case None if not len(UnknownFieldSet(command)):
                 result = Failed(Reason.INVALID_ARGUMENT)
             case kind:
-                raise UnknownCommandError(f"a command is of kind {kind}, which this node does not know")
+                raise UnknownCommandError(f"unknown command kind {kind}")
         return self._finish(space, result, changed=changed)
 
     def _execute_in_steps(
@@ -363,6 +363,6 @@ def decode_memory(row: bytes) -> tuple[int, int]:
     version, revision, clock_ms = _MEMORY.unpack(row)
     if version != _MEMORY_VERSION:
         raise UnknownCommandError(
-            f"the state has format version {version}, this node knows {_MEMORY_VERSION}"
+            f"the state has format version {version}, but this node supports {_MEMORY_VERSION}"
         )
     return revision, clock_ms

@@ -95,9 +95,7 @@ class _Transaction:
             case "txn":
                 return self.run(operation.txn)
             case kind:
-                raise UnknownCommandError(
-                    f"an operation of a transaction is of kind {kind}, which this node does not know"
-                )
+                raise UnknownCommandError(f"unknown transaction operation kind {kind}")
 
     def _put(self, command: command_pb2.PutCommand) -> PutResult:
         self._space.spend(1)

@@ -20,23 +20,23 @@ _PATIENCE_MS = {cluster_pb2.ALARM_KIND_MEMBER_DOWN: 5_000, cluster_pb2.ALARM_KIN
 _FULLNESS = {
     Fullness.LOW: (
         cluster_pb2.ALARM_KIND_SPACE_LOW,
-        "soon writes that grow the state will be refused; free disk space there, delete keys or messages, or "
-        "raise `state_quota_bytes`",
+        "writes that grow the state will soon be rejected; free disk space on that node, delete keys or "
+        "messages, or raise `state_quota_bytes`",
     ),
     Fullness.FULL: (
         cluster_pb2.ALARM_KIND_NO_SPACE,
-        "writes that grow the state are refused by the whole cluster; free disk space there, delete keys or "
-        "messages, or raise `state_quota_bytes`, and writes resume by themselves",
+        "the cluster rejects writes that grow the state; free disk space on that node, delete keys or "
+        "messages, or raise `state_quota_bytes`; writes then resume automatically",
     ),
     Fullness.SPENT: (
         cluster_pb2.ALARM_KIND_NO_SPACE,
-        "the reserve is gone as well, and soon it will take no writes; the others go on if a majority has "
-        "room; free disk space there, which something else than kvraft takes",
+        "its disk reserve is exhausted and it will soon stop accepting writes; the cluster stays available "
+        "while a majority has free space; free the disk space that other programs use on that node",
     ),
     Fullness.STALLED: (
         cluster_pb2.ALARM_KIND_NO_SPACE,
-        "it takes no writes, not even deletes, and counts as a node that is down; free disk space there, "
-        "which something else than kvraft takes, and it goes on by itself",
+        "it accepts no writes, including deletes, and counts as down; free the disk space that other "
+        "programs use on that node; it then resumes automatically",
     ),
 }
 
@@ -80,8 +80,8 @@ class Alarms:
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_PEER_REFUSED,
                 member_id=peer,
-                message=f"node {peer}, or somebody in its name, sent what no correct node sends, and was "
-                f"refused {refusal.count} times; the last time it {refusal.why}",
+                message=f"node {peer}, or an impostor, violated the peer protocol and was rejected "
+                f"{refusal.count} times; most recently it {refusal.why}",
             )
         for kind, problem in self._certificates.items():
             message = f"node {own}: {problem}; replace the files, which are reloaded without a restart"
@@ -89,15 +89,16 @@ class Alarms:
         if replica.fence.refusal is not None:
             yield _diverged(
                 own,
-                "the state of this node differs from a majority's, so it neither leads nor answers; stop it, "
-                f"move its data directory aside, run `kvctl member reseed {own}`, and start it again",
+                "the state of this node differs from the majority's, so it cannot lead or serve requests; "
+                f"stop it, move its data directory aside, run `kvctl member reseed {own}`, and start it "
+                "again",
             )
         if replica.leader_id is None:
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_NO_LEADER,
                 member_id=own,
-                message=f"node {own} knows no leader, so it serves only stale reads; start the nodes "
-                "that are down until a majority is up, and see that they reach each other",
+                message=f"node {own} has no leader and serves only stale reads; start enough nodes for a "
+                "quorum and check the network between them",
             )
         # What a former leader remembers may long be mended.
         if replica.leads:
@@ -116,15 +117,16 @@ class Alarms:
         replica = self._replica
         for node_id, fullness in replica.growth.voters().items():
             if node_id != replica.node_id:
-                yield from self._space(node_id, fullness, "has little room")
+                yield from self._space(node_id, fullness, "is low on space")
         heard_after_ms = now_ms - replica.settings.leaderless_timeout_ms
         for node_id, progress in replica.raft.followers.items():
             if progress.last_heard_ms <= heard_after_ms:
                 yield cluster_pb2.Alarm(
                     kind=cluster_pb2.ALARM_KIND_MEMBER_DOWN,
                     member_id=node_id,
-                    message=f"node {node_id} does not answer the leader; start it, or see what separates "
-                    f"them; if it is lost for good, `kvctl member remove {node_id}` and add another one",
+                    message=f"node {node_id} is not responding to the leader; start it or check the "
+                    f"network; if it is permanently lost, run `kvctl member remove {node_id}` and "
+                    "add a replacement",
                 )
 
 
@@ -134,17 +136,17 @@ def _clocks(replica: Replica, now_ms: int) -> Iterator[cluster_pb2.Alarm]:
             kind=cluster_pb2.ALARM_KIND_CLOCK_SKEW,
             member_id=node_id,
             message=f"the clock of node {node_id} is {abs(ahead_ms) / 1000:,.0f} s "
-            f"{'ahead of' if ahead_ms > 0 else 'behind'} the middle one of the voters, and is not "
-            "believed; set it right, and have NTP keep it so",
+            f"{'ahead of' if ahead_ms > 0 else 'behind'} the voters' median and is ignored; correct "
+            "it and enable NTP",
         )
     ahead_ms = replica.time_ahead_ms(now_ms)
     if ahead_ms > SKEW_MS_MAX:
         yield cluster_pb2.Alarm(
             kind=cluster_pb2.ALARM_KIND_CLOCK_SKEW,
             member_id=replica.node_id,
-            message=f"replicated time is {ahead_ms / 1000:,.0f} s ahead of the voters' clocks, because "
-            "an earlier leader's was, or because they were set back; it never goes back, and runs on "
-            "from there: what lives for a time lives that long, what is due at a date comes too early",
+            message=f"replicated time is {ahead_ms / 1000:,.0f} s ahead of the voters' clocks, because an "
+            "earlier leader's clock was fast or the clocks were set back; it never decreases, so "
+            "TTLs keep their duration but absolute deadlines are reached early",
         )
 
 
@@ -153,16 +155,16 @@ def _divergence(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
         if node_id != replica.node_id:
             yield _diverged(
                 node_id,
-                f"the state of node {node_id} differs from a majority's at index {index}, so it neither "
-                "leads nor answers; stop it, move its data directory aside, run "
-                f"`kvctl member reseed {node_id}`, and start it again",
+                f"the state of node {node_id} differs from the majority's at index {index}, so it cannot "
+                "lead or serve requests; stop it, move its data directory aside, run `kvctl member reseed "
+                f"{node_id}`, and start it again",
             )
     for node_id, index in sorted(replica.fence.digests.undecided.items()):
         yield _diverged(
             node_id,
             f"the states of node {node_id} and of the leader, node {replica.node_id}, differ at index "
-            f"{index}, and no majority says which is right, so both go on; start the other nodes, or "
-            "compare what the two hold (`kvctl get --consistency stale`), and reseed the one that is wrong",
+            f"{index}; no majority confirms either, so both keep serving; start the other nodes, or compare "
+            "the data (`kvctl get --consistency stale`) and reseed the incorrect node",
         )
 
 

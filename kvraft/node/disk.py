@@ -80,7 +80,7 @@ class ThreadedDisk:
             self.flush_seconds.time(state.flush)
         except ExhaustedError as error:
             if not state.lacks_room:  # else it was told before
-                _log.warning("the disk has no room for a flush; it is tried again", error=str(error))
+                _log.warning("not enough disk space for a flush; retrying", error=str(error))
 
     def compact_log(self, base_index: Index) -> None:
         self._log_writer.tidy_up(

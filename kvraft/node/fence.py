@@ -57,7 +57,7 @@ class Fence:
         """Lets nobody be answered from this state any more, until another one is installed."""
         if self.refusal is None:
             self.refusal = errors.diverged()
-            self._replica.turn_away(self.refusal, "the state of this node differs from a majority's")
+            self._replica.turn_away(self.refusal, "the state of this node differs from the majority's")
 
     def open(self) -> None:
         """Answers again: another state was installed."""

@@ -128,7 +128,9 @@ class Growth:
         if self._blocked_since_ms is None:
             self._blocked_since_ms = replica.now_ms
         elif replica.now_ms - self._blocked_since_ms >= replica.settings.admission_timeout_ms:
-            replica.proposals.give_up("too few nodes have room for their log, so nothing is committed")
+            replica.proposals.give_up(
+                "too few nodes have disk space for their log, so nothing can be committed"
+            )
 
     def _hand_over(self) -> None:
         voters = self.voters()

@@ -39,8 +39,9 @@ def check(members: Configuration, build: Build) -> None:
         return
     able = {each.build.version for each in members.records if each.build.can_do(members.level)}
     raise FeatureLevelError(
-        f"the cluster is at feature level {members.level}, and kvraft {build.version} can do {span(build)}: "
-        f"start this node with the version that the others run{_named(able - {build.version})}"
+        f"the cluster is at feature level {members.level}, but kvraft {build.version} supports "
+        f"{span(build)}: start this node with the version that the other members "
+        f"run{_named(able - {build.version})}"
     )
 
 

@@ -121,7 +121,7 @@ class Node:
         done: asyncio.Future[Answer] = self._loop.create_future()
         connection, size_bytes = CONNECTION.get(), len(command) + COMMAND_OVERHEAD_BYTES
         if not self._waiting.take(connection, size_bytes):
-            raise errors.overloaded(self._waiting.refusal(connection, "bytes of commands that wait"))
+            raise errors.overloaded(self._waiting.refusal(connection, "bytes of pending commands"))
 
         began_s, accepted_ms = time.perf_counter(), self.now_ms()
         stages: Mapping[str, int] = {}
@@ -212,7 +212,7 @@ class Node:
             async with asyncio.timeout(CHANGE_TIMEOUT_S):
                 return await done
         except TimeoutError:
-            raise errors.outcome_unknown("nobody said in time what became of the change") from None
+            raise errors.outcome_unknown("timed out waiting for the result of the change") from None
         finally:
             self.replica.members.forget(change_id)
 

@@ -25,8 +25,8 @@ def check_offer(replica: Replica, message: InstallSnapshot) -> SnapshotCheck:
     raft, machine = replica.raft, replica.machine
     if (message.sender, message.term) != (raft.leader_id, raft.term):
         raise SnapshotRefusedError(
-            f"node {message.sender} sends a snapshot as leader of term {message.term}; here node "
-            f"{raft.leader_id or 'none'} leads, and the term is {raft.term}",
+            f"node {message.sender} sent a snapshot as leader of term {message.term}, but this node's "
+            f"leader is {raft.leader_id or 'none'} and its term is {raft.term}",
             is_wrong=False,
         )
     claim = raft.wrong_claim(message)

@@ -153,7 +153,7 @@ class Proposals:
             self.in_flight >= self._settings.waiting_commands_max
             or self._waiting_bytes + len(waiter.command) > self._settings.waiting_bytes_max
         ):
-            waiter.on_answer(errors.overloaded(f"{self.in_flight} commands wait at this node already"))
+            waiter.on_answer(errors.overloaded(f"{self.in_flight} commands are already pending on this node"))
             return
         self.in_flight += 1
         self._waiting_bytes += len(waiter.command)
@@ -244,7 +244,7 @@ class Proposals:
 
     def skipped(self) -> None:
         """Notes that a snapshot was installed: entries were applied elsewhere that this node never saw."""
-        self.give_up("this node was so far behind that it was sent a snapshot")
+        self.give_up("this node fell behind and received a snapshot")
 
     def give_up(self, why: str) -> None:
         """Answers every pending command that its outcome is unknown."""
@@ -268,7 +268,7 @@ class Proposals:
             self.give_up("no leader was found in time")
         limit_ms = self._settings.outcome_timeout_ms
         for group in [group for group in self._pending.values() if now_ms - group.given_ms >= limit_ms]:
-            self._finish(group, errors.outcome_unknown(f"no answer came within {limit_ms} ms"))
+            self._finish(group, errors.outcome_unknown(f"no response within {limit_ms} ms"))
 
     def fail_waiting(self, error: RequestError) -> None:
         """Answers everything that was not given to a leader."""
@@ -298,4 +298,4 @@ class Proposals:
 
 
 def _too_busy(waited_ms: int) -> RequestError:
-    return errors.overloaded(f"it is much work, and so are those before it: it waited for {waited_ms} ms")
+    return errors.overloaded(f"this expensive command waited {waited_ms} ms behind other expensive commands")

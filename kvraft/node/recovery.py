@@ -26,15 +26,16 @@ def recover(
     recovered, applied = log.recovered, state.applied
     if recovered.hard_state.term > TERM_MAX or recovered.last_index > INDEX_MAX:
         raise CorruptionError(
-            f"the log is in term {recovered.hard_state.term} and ends at entry {recovered.last_index}, "
-            "which no cluster reaches: a broken or forged message was stored by a version that did not "
-            "check it; reseed this node, or, if every node of the cluster says so, restore a backup"
+            f"the log has an impossible position (term {recovered.hard_state.term}, last entry "
+            f"{recovered.last_index}): an earlier version stored a corrupt or forged message; reseed this "
+            "node, or restore a backup if every node reports this error"
         )
     if not recovered.base_index <= applied.index <= recovered.last_index:
         raise CorruptionError(
             f"the state is at index {applied.index}, but the log holds the entries after "
-            f"{recovered.base_index} up to {recovered.last_index}: one of them was lost or exchanged; "
-            "move the data directory aside, run `kvctl member reseed` for this node, and start it again"
+            f"{recovered.base_index} up to {recovered.last_index}: the state or the log was lost or "
+            "replaced; move the data directory aside, run `kvctl member reseed` for this node, and start "
+            "it again"
         )
     return Raft(
         node_id=node_id,

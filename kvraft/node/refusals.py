@@ -10,8 +10,8 @@ from kvraft.machine.txn import ANSWER_BYTES_MAX, DELETED_KEYS_MAX
 from kvraft.machine.work import COMMAND_WORK_MAX
 
 _LIMITED = {
-    COMMAND_WORK_MAX: "keys in all, where each further 4 KiB of a value count as one more",
-    ANSWER_BYTES_MAX: "bytes in its answer",
+    COMMAND_WORK_MAX: "keys in total, counting each additional 4 KiB of a value as one key",
+    ANSWER_BYTES_MAX: "bytes in the response",
     COMPARED_KEYS_MAX: "keys in the range of a comparison",
     DELETED_KEYS_MAX: "keys to delete",
 }

@@ -475,7 +475,7 @@ class Replica:
         self.watches.replace_state(self.store, self.machine.revision)
         self.queue_waiters.wake_all()
         self.proposals.skipped()
-        self.membership.give_up("a snapshot took the place of the entries that would have told")
+        self.membership.give_up("a snapshot replaced the log entries that contained the result")
         self.fence.open()
         self._inbox.append(SnapshotInstalled(index=snapshot.metadata.index))
         self.upkeep.installed()

@@ -59,8 +59,8 @@ class Share:
         """Returns why `take` refused, in words; `what` there is a share of, in the plural."""
         held = self._held.get(connection, 0)
         return (
-            f"this node has room for {self._limit:,} {what}; {self._taken:,} are taken, {held:,} of them by "
-            "this connection, which may hold as much as it leaves to others"
+            f"this node allows {self._limit:,} {what}; {self._taken:,} are in use, {held:,} of them by this "
+            "connection, which may use at most half of what other connections leave free"
         )
 
     def give_back(self, connection: str, amount: int = 1) -> None:

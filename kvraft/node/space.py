@@ -55,7 +55,7 @@ class Room:
     def shortage(self) -> str:
         """What there is too little of, if there is; follows the node's name."""
         if self.quota_bytes and self.usage.rows_bytes >= self.quota_bytes * QUOTA_LOW:
-            return f"has {_mb(self.usage.rows_bytes)} of state, of a quota of {_mb(self.quota_bytes)}"
+            return f"has {_mb(self.usage.rows_bytes)} of state, with a quota of {_mb(self.quota_bytes)}"
         return (
             f"has {_mb(self.space.free_bytes)} of free disk, of which {_mb(self.reserve_bytes)} are reserved"
         )

@@ -183,7 +183,7 @@ class Upkeep:
     @property
     def shortage(self) -> str:
         """What there is too little of, if there is; follows the node's name."""
-        return "has little room" if self.room is None else self.room.shortage
+        return "is low on space" if self.room is None else self.room.shortage
 
     @property
     def _lacks_disk(self) -> bool:
@@ -205,7 +205,8 @@ class Upkeep:
         """Has the state copied, whether or not that is due. Raises RequestError if there is no room."""
         if not self._fits_copy:
             raise RequestError.of(
-                Reason.NO_SPACE, f"node {self._replica.node_id} has no room for a copy of its state"
+                Reason.NO_SPACE,
+                f"node {self._replica.node_id} has too little disk space for a copy of its state",
             )
         self._is_rewrite_wanted = self._replica.store.rewrite is None
 

@@ -32,7 +32,7 @@ class Views:
         RequestError (OVERLOADED)."""
         connection = CONNECTION.get()
         if not self.share.take(connection):
-            raise errors.overloaded(self.share.refusal(connection, "calls that read a moment of the state"))
+            raise errors.overloaded(self.share.refusal(connection, "read snapshots"))
         try:
             yield self._take
         finally:

@@ -117,7 +117,7 @@ class Worker:
         try:
             job.work()
         except job.retried as error:
-            _log.warning("the disk refuses; it is tried again", error=str(error))
+            _log.warning("disk operation failed; retrying", error=str(error))
             waiting.append(job)
             self._tried_s = time.monotonic()
 

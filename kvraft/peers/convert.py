@@ -80,7 +80,7 @@ def build_to_proto(build: Build) -> raft_pb2.Build:
 
 def build_from_proto(build: raft_pb2.Build) -> Build:
     if not 0 < build.level_min <= build.level_max or len(build.version.encode()) > VERSION_BYTES_MAX:
-        raise PeerProtocolError(f"a version that cannot be: {str(build)[:200]}")
+        raise PeerProtocolError(f"invalid version: {str(build)[:200]}")
     return Build(build.version, build.level_min, build.level_max)
 
 
@@ -188,7 +188,7 @@ def streamed_from_proto(
         case "timeout_now":
             return TimeoutNow(sender=sender, target=target, term=term)
         case _:
-            raise PeerProtocolError("an AppendEntries frame of a kind this node does not know")
+            raise PeerProtocolError("unknown kind of AppendEntries frame")
 
 
 def response_to_proto(message: StreamedResponse) -> raft_pb2.AppendEntriesResponse:
@@ -274,7 +274,7 @@ def response_from_proto(
         case "heartbeat_ack":
             ack = response.heartbeat_ack
             if ack.wall_ms > TIME_MS_MAX:
-                raise PeerProtocolError(f"a clock that shows {ack.wall_ms} ms since the Unix epoch")
+                raise PeerProtocolError(f"invalid clock value: {ack.wall_ms} ms since the Unix epoch")
             return HeartbeatResponse(
                 sender=sender,
                 target=target,
@@ -286,7 +286,7 @@ def response_from_proto(
                 fullness=_FULLNESS_FROM_PROTO.get(ack.fullness, Fullness.ROOMY),
             )
         case _:
-            raise PeerProtocolError("an AppendEntries answer of a kind this node does not know")
+            raise PeerProtocolError("unknown kind of AppendEntries response")
 
 
 _CHANGES = {
@@ -306,7 +306,7 @@ def _outcome(changed: raft_pb2.ForwardResponse.Changed) -> Configuration | Reque
     try:
         return Configuration.decode(changed.configuration)
     except ValueError as error:
-        raise PeerProtocolError(f"members that cannot be: {error}") from error
+        raise PeerProtocolError(f"invalid membership: {error}") from error
 
 
 def forward_to_proto(request: ForwardRequest) -> raft_pb2.ForwardRequest:
@@ -345,7 +345,7 @@ def forward_from_proto(request: raft_pb2.ForwardRequest) -> ForwardRequest:
         case "change" if kind := request.change.WhichOneof("change"):
             return ForwardedChange(change_id=request.change.change_id, request=getattr(request.change, kind))
         case _:
-            raise PeerProtocolError("a Forward frame of a kind this node does not know")
+            raise PeerProtocolError("unknown kind of Forward frame")
 
 
 def answer_to_proto(answer: ForwardAnswer) -> raft_pb2.ForwardResponse:
@@ -393,4 +393,4 @@ def answer_from_proto(response: raft_pb2.ForwardResponse) -> ForwardAnswer:
         case "changed":
             return Changed(change_id=response.changed.change_id, outcome=_outcome(response.changed))
         case _:
-            raise PeerProtocolError("a Forward answer of a kind this node does not know")
+            raise PeerProtocolError("unknown kind of Forward response")

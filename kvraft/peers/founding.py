@@ -72,7 +72,9 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
                 if missing:
                     rounds += 1
                     if rounds % ROUNDS_PER_LINE == 0:
-                        logger.info("the cluster begins when all initial members are up", missing=missing)
+                        logger.info(
+                            "waiting for all initial members to bootstrap the cluster", missing=missing
+                        )
                     await asyncio.sleep(PAUSE_S)
         return None
 
@@ -102,7 +104,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
             )
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.FAILED_PRECONDITION:
-                raise DataDirectoryError(f"there is a cluster already: {error.details()}") from None
+                raise DataDirectoryError(f"the cluster already exists: {error.details()}") from None
             return None
         return answer
 
@@ -113,7 +115,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         if (said.cluster_id, said.target_id) != (self._cluster_id, self._node_id):
             await context.abort(
                 grpc.StatusCode.FAILED_PRECONDITION,
-                f"node {self._node_id} is to begin another cluster: cluster_name and initial_members have to "
-                "be the same on all nodes",
+                f"node {self._node_id} is configured for another cluster: cluster_name and initial_members "
+                "must be the same on all nodes",
             )
         return raft_pb2.MeetResponse(joins=False)

@@ -71,7 +71,7 @@ class _Link:
             on_response=lambda response: network.on_append_response(peer, response),
             on_refused=lambda error: network.on_refused(peer, error),
             on_broken=lambda: network.on_unreachable(peer),
-            on_nonsense=lambda error: network.refuse(peer, f"breaks the protocol: {error}"),
+            on_nonsense=lambda error: network.refuse(peer, f"violated the protocol: {error}"),
             spawn=network.spawn,
         )
         self.forward: ForwardStream = OutboundStream(
@@ -81,7 +81,7 @@ class _Link:
             on_response=network.on_forward_response,
             on_refused=lambda error: network.on_refused(peer, error),
             on_broken=lambda: None,
-            on_nonsense=lambda error: network.refuse(peer, f"breaks the protocol: {error}"),
+            on_nonsense=lambda error: network.refuse(peer, f"violated the protocol: {error}"),
             spawn=network.spawn,
         )
 
@@ -272,15 +272,16 @@ class PeerNetwork:
 
     def tell_diverged(self, node: NodeId, index: Index) -> None:
         logger.critical(
-            "the state of a node differs from a majority's; it neither leads nor answers until it is "
-            "reseeded: stop it, move its data directory aside, run `kvctl member reseed`, and start it again",
+            "the state of a node differs from the majority's; it cannot lead or serve requests until it is "
+            "reseeded: stop it, move its data directory aside, run `kvctl member reseed`, and start it "
+            "again",
             node=node,
             applied_index=index,
         )
 
     def tell_refused(self, peer: NodeId, why: str, count: int) -> None:
         logger.error(
-            "peer refused: it sent what no correct node sends, or somebody speaks in its name",
+            "peer refused: protocol violation by the member or an impostor",
             peer=peer,
             why=f"node {peer} {why}",
             count=count,

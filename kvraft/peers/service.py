@@ -76,7 +76,8 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         members = self._node.replica.raft.configuration
         if not members.members:
             await context.abort(
-                grpc.StatusCode.UNAVAILABLE, "this node joins the cluster itself, and knows no members yet"
+                grpc.StatusCode.UNAVAILABLE,
+                "this node is still joining the cluster and has no member list yet",
             )
         sender = members.member(NodeId(envelope.sender_id))
         joins = sender is not None and not sender.is_voter and not sender.incarnation
@@ -127,7 +128,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         try:
             self._check_commands(group.commands, group.term)
         except RequestError as error:
-            self._network.refuse(sender, f"forwards what is no command: {error}")
+            self._network.refuse(sender, f"forwarded an invalid command: {error}")
             self._network.answer(
                 sender, GroupRefused(group_id=group.group_id, reason=Reason.INVALID_ARGUMENT)
             )
@@ -139,7 +140,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
     ) -> raft_pb2.InstallSnapshotResponse:
         first = await anext(request_iterator, None)
         if first is None or first.WhichOneof("part") != "header":
-            await _refuse(context, "a snapshot begins with its header")
+            await _refuse(context, "a snapshot must begin with its header")
         await self._check(first.header.envelope, context)
         message, check = await self._check_snapshot(first.header, context)
         # The newest transfer counts: an older one may hang on a connection that is gone.
@@ -149,9 +150,9 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             self._receiving = asyncio.create_task(self._receive(request_iterator, message.snapshot, check))
             generation = await self._receiving
         except PeerProtocolError as error:
-            await self._refuse_peer(message.sender, f"sends a snapshot that cannot be: {error}", context)
+            await self._refuse_peer(message.sender, f"sent an invalid snapshot: {error}", context)
         except ExhaustedError as error:
-            logger.warning("no room for a snapshot; it will be sent again", error=str(error))
+            logger.warning("not enough disk space for a snapshot; the leader will retry", error=str(error))
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "the disk of this node is full")
         except StorageError as error:
             self._node.fail(error)
@@ -172,7 +173,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         outcome = await installed
         logger.info("snapshot received", index=message.snapshot.index, installed=outcome)
         if not outcome and self._node.replica.raft.commit_index < message.snapshot.index:
-            await context.abort(grpc.StatusCode.ABORTED, "this node is at work on its files")
+            await context.abort(grpc.StatusCode.ABORTED, "this node is busy with storage maintenance")
         return raft_pb2.InstallSnapshotResponse(term=self._node.replica.raft.term)
 
     async def _check_snapshot(
@@ -190,7 +191,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
                 await self._refuse_peer(sender, str(error), context)
             await _refuse(context, str(error))
         except ValueError as error:
-            await self._refuse_peer(sender, f"sends a snapshot of no cluster: {error}", context)
+            await self._refuse_peer(sender, f"sent a snapshot with an invalid membership: {error}", context)
 
     async def _receive(
         self,
@@ -205,7 +206,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         """Reads the first frame of a stream, which says who speaks."""
         first = await anext(frames, None)
         if first is None:
-            await _refuse(context, "a stream begins with its envelope")
+            await _refuse(context, "a stream must begin with its envelope")
         await self._check(first.envelope, context)
         return NodeId(first.envelope.sender_id)
 
@@ -237,7 +238,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
                 if reader.done():
                     reader.result()
             except PeerProtocolError as error:
-                await self._refuse_peer(sender, f"breaks the protocol: {error}", context)
+                await self._refuse_peer(sender, f"violated the protocol: {error}", context)
             finally:
                 for task in (writer, reader):
                     if task is not None:
@@ -285,14 +286,14 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             build = convert.build_from_proto(envelope.sender_build)
             levels.check(replica.raft.configuration, build)
         except (PeerProtocolError, FeatureLevelError) as error:
-            await _refuse(context, f"node {sender} cannot take part: {error}")
+            await _refuse(context, f"node {sender} is incompatible: {error}")
         replica.members.heard(sender, envelope.sender_incarnation, build)
 
 
 def _lost(node_id: int) -> str:
     return (
-        f"node {node_id} has another data directory than the one that the cluster knows, and has forgotten "
-        f"how it voted: give it its own back, or let it start anew with `kvctl member reseed {node_id}`"
+        f"node {node_id} is not using the data directory registered with the cluster, so its votes are "
+        f"lost: restore the original directory, or run `kvctl member reseed {node_id}`"
     )
 
 

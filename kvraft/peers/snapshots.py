@@ -202,13 +202,13 @@ async def _receive_rows(
                 trailer = part.trailer
                 if (trailer.row_count, trailer.checksum) != (checksum.row_count, checksum.digest()):
                     raise PeerProtocolError(
-                        f"a snapshot of {trailer.row_count} rows arrived as {checksum.row_count} rows "
-                        "or with another checksum"
+                        f"a snapshot failed its row count or checksum check: {trailer.row_count} rows "
+                        f"expected, {checksum.row_count} received"
                     )
                 await _in_thread(partial(_finish, receiver, metadata, trailer.state_digest, check))
                 return
             case _:
-                raise PeerProtocolError("a snapshot part is of a kind this node does not know")
+                raise PeerProtocolError("unknown kind of snapshot part")
     raise PeerProtocolError("a snapshot ended without its trailer")
 
 

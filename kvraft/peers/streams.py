@@ -167,12 +167,12 @@ class OutboundStream(Generic[Request, Response]):
                 self._log.opened()
             async for response in call:
                 self._on_response(response)
-            self._log.closed(clock(), "OK", "the peer ended it")
+            self._log.closed(clock(), "OK", "closed by the peer")
         except grpc.aio.AioRpcError as error:
             self._log.closed(clock(), error.code().name, error.details())
             self._on_refused(error)
         except PeerProtocolError as error:
-            self._log.closed(clock(), "peer sent nonsense", str(error))
+            self._log.closed(clock(), "invalid message from the peer", str(error))
             self._on_nonsense(error)
         finally:
             self.is_connected = False

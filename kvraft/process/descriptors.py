@@ -56,7 +56,7 @@ def client_connections(wanted: int, limit: int) -> int:
     left = limit - inherited - RESERVED
     if left < CONNECTIONS_MIN:
         raise TooFewDescriptorsError(
-            f"the limit of open files is {limit}, and a node needs at least "
-            f"{inherited + RESERVED + CONNECTIONS_MIN}; raise it (ulimit -n, LimitNOFILE= of systemd)"
+            f"the open file limit is {limit}, but a node needs at least "
+            f"{inherited + RESERVED + CONNECTIONS_MIN}; raise it (ulimit -n, or LimitNOFILE= in systemd)"
         )
     return min(wanted, left)

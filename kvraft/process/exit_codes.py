@@ -24,15 +24,15 @@ FEATURE_LEVEL = 9
 """The cluster is at a feature level that this version cannot do."""
 
 MEANINGS = {
-    OK: "orderly stop",
+    OK: "graceful shutdown",
     UNEXPECTED: "unexpected error",
-    USAGE: "wrong arguments or configuration",
+    USAGE: "invalid arguments or configuration",
     ADDRESS_IN_USE: "address in use",
     DATA_DIRECTORY_REFUSED: "data directory refused",
     STORAGE_FAILURE: "storage failure",
     CORRUPTION: "corrupt data",
     UNKNOWN_COMMAND: "unknown command in the log",
     REMOVED: "removed from the cluster",
-    FEATURE_LEVEL: "feature level of another version",
+    FEATURE_LEVEL: "unsupported feature level",
 }
 """A few words for each, for people."""

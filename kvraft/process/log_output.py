@@ -24,7 +24,7 @@ FINISH_TIMEOUT_S = 1.0
 
 
 def _lost_line(count: int) -> str:
-    return f"kvraft: {count} lines were lost: they were not taken in time, or could not be written\n"
+    return f"kvraft: {count} lines were lost: the output was blocked or could not be written\n"
 
 
 class LogOutput(io.TextIOBase):
@@ -71,7 +71,7 @@ class LogOutput(io.TextIOBase):
     def write(self, text: str) -> int:
         """Puts text behind the others; it leaves when its line is complete, or at `flush`."""
         if not isinstance(text, str):
-            raise TypeError(f"a str is written, not {type(text).__name__}")
+            raise TypeError(f"write() argument must be str, not {type(text).__name__}")
         with self._changed:
             self._partial += text
             end = self._partial.rfind("\n") + 1

@@ -61,7 +61,7 @@ class Repetitions:
             return self._not_logged.pop(kind, 0)
 
 
-_BROKEN_CALL = "calls ended under their answers: their clients gave them up, or broke the rules of HTTP/2"
+_BROKEN_CALL = "calls ended before their responses were sent: the clients cancelled them or violated HTTP/2"
 
 
 def _is_broken_call(record: logging.LogRecord) -> bool:
@@ -86,7 +86,7 @@ class _Limit(logging.Filter):
         else:
             not_logged = self._repetitions.admit((record.name, record.msg))
         if not_logged:
-            record.msg = f"{record.msg} [{not_logged} more of these were not logged]"
+            record.msg = f"{record.msg} [{not_logged} similar messages suppressed]"
         return not_logged is not None
 
 
@@ -156,7 +156,10 @@ def _renderers(log_format: LogFormat) -> list[Processor]:
 
 def _render(processors: list[Processor], lines_lost: int) -> str:
     """Returns the line that tells of lost ones, in the format of the others."""
-    event: object = {"event": "log lines were lost: stderr did not take them", "lines_lost": lines_lost}
+    event: object = {
+        "event": "log lines were lost: stderr was blocked or could not be written",
+        "lines_lost": lines_lost,
+    }
     for processor in processors:
         event = processor(None, "warning", cast(EventDict, event))
     return f"{event}\n"

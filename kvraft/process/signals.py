@@ -94,7 +94,7 @@ def _handle(number: int, _: FrameType | None) -> None:
 
     name = signal.Signals(number).name
     print(  # noqa: T201 - there is no time for a logger
-        f"kvraft: {name} while it was stopping: ended at once; what was acknowledged is on disk",
+        f"kvraft: {name} during shutdown: exiting immediately; acknowledged writes are durable",
         file=sys.stderr,
     )
     end_at_once(128 + number)

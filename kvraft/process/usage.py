@@ -15,8 +15,8 @@ def check_python() -> None:
     """Refuses an interpreter in which a node is not safe or not fast."""
     if not __debug__:
         refuse(
-            "Python runs with -O (or PYTHONOPTIMIZE), which removes the assertions that keep a node from "
-            "acting on a broken state; start it without"
+            "Python is running with -O (or PYTHONOPTIMIZE), which removes assertions that protect the "
+            "data; run kvraft without it"
         )
     if api_implementation.Type() != "upb":
         refuse(

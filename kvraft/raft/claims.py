@@ -50,10 +50,10 @@ def _impossible_number(state: State, message: Message) -> str | None:
     term = message.term
     limit = state.term + TERM_JUMP_MAX if state.term else FIRST_TERM_MAX
     if term > min(limit, TERM_MAX):
-        return f"speaks of term {term}, which no cluster reaches that was in term {state.term}"
+        return f"claimed term {term}, which is implausibly far ahead of term {state.term}"
     index = _highest_index(message)
     if index > INDEX_MAX:
-        return f"speaks of entry {index}, which no log reaches"
+        return f"claimed the impossible log index {index}"
     return None
 
 
@@ -79,7 +79,7 @@ def _contradiction(state: State, message: Message) -> str | None:
         return None  # nothing of it is believed anyway
     match message:
         case RequestVote(pre_vote=False, term=term, last_log_term=last_log_term) if last_log_term >= term:
-            return f"asks for votes in term {term} and says that its log is of term {last_log_term} already"
+            return f"requested votes in term {term} with a log that is already in term {last_log_term}"
         case AppendEntries():
             return (
                 _other_leader(state, message)
@@ -107,7 +107,7 @@ def _other_leader(
     known = state.leader_id
     if message.term > state.term or known is None or known == message.sender:
         return None
-    return f"says that it leads term {state.term}, which node {known} does"
+    return f"claimed to lead term {state.term}, whose leader is node {known}"
 
 
 def _overwrites_committed(state: State, message: AppendEntries) -> str | None:
@@ -118,8 +118,8 @@ def _overwrites_committed(state: State, message: AppendEntries) -> str | None:
             break
         if entry.index > log.base_index and log.term(entry.index) != entry.term:
             return (
-                f"would, as leader of term {message.term}, overwrite entry {entry.index}, although entries "
-                f"up to {state.commit_index} are committed"
+                f"tried, as leader of term {message.term}, to overwrite entry {entry.index}, although "
+                f"entries up to {state.commit_index} are committed"
             )
     return None
 
@@ -131,9 +131,9 @@ def _no_configuration(message: AppendEntries) -> str | None:
             try:
                 voters = Configuration.decode(entry.data).voters
             except ValueError as error:
-                return f"sends entry {entry.index}, which should name the members: {error}"
+                return f"sent entry {entry.index} with an invalid membership: {error}"
             if not voters:
-                return f"sends entry {entry.index}, by which nobody would vote any more"
+                return f"sent entry {entry.index}, which leaves no voters"
     return None
 
 
@@ -142,8 +142,9 @@ def _counts_what_is_not_here(state: State, commit_index: Index) -> str | None:
     if commit_index <= state.log.last_index:
         return None
     return (
-        f"counts entries up to {commit_index} as durable here, but this log ends at {state.log.last_index}: "
-        "if it is right, this node has lost acknowledged data, and must be reseeded"
+        f"counted entries up to {commit_index} as durable here, but this log ends at "
+        f"{state.log.last_index}: if that is correct, this node has lost acknowledged data and must be "
+        "reseeded"
     )
 
 
@@ -151,17 +152,17 @@ def _no_successor(state: State, term: Term, snapshot: SnapshotMetadata) -> str |
     """Terms only rise along a log, and a leader's is never higher than its own. Somebody always votes, and
     whoever was once a member is never forgotten."""
     if not snapshot.configuration.voters:
-        return f"sends a snapshot of entry {snapshot.index} by which nobody votes"
+        return f"sent a snapshot of entry {snapshot.index} with no voters"
     last_id = state.log.configurations.at(state.commit_index).last_id
     if snapshot.index > state.commit_index and snapshot.configuration.last_id < last_id:
-        return f"sends a snapshot of entry {snapshot.index} by which node {last_id} was never a member"
+        return f"sent a snapshot of entry {snapshot.index} in which node {last_id} was never a member"
     if snapshot.term > term or snapshot.index > state.commit_index + INDEX_JUMP_MAX:
-        return f"sends a snapshot of entry {snapshot.index}, term {snapshot.term}, in term {term}"
+        return f"sent a snapshot of entry {snapshot.index}, term {snapshot.term}, in term {term}"
     if snapshot.index > state.commit_index:
         committed_term = state.log.term(state.commit_index)
         if committed_term is not None and snapshot.term < committed_term:
             return (
-                f"sends a snapshot that ends with term {snapshot.term}, but entry {state.commit_index} of "
+                f"sent a snapshot that ends with term {snapshot.term}, but entry {state.commit_index} of "
                 f"term {committed_term} is committed before it"
             )
     return None
@@ -172,7 +173,7 @@ def _holds_more(state: State, match_index: Index) -> str | None:
     if not isinstance(state.role, Leader) or match_index <= state.log.last_index:
         return None
     return (
-        f"holds entries up to {match_index} in term {state.term}, but its leader's log ends at "
+        f"acknowledged entries up to {match_index} in term {state.term}, but the leader's log ends at "
         f"{state.log.last_index}"
     )
 
@@ -181,4 +182,6 @@ def _answers_unasked(state: State, answered: int) -> str | None:
     """Rounds confirm reads, so what was not asked is not answered."""
     if not isinstance(state.role, Leader) or answered <= state.role.round:
         return None
-    return f"answers round {answered} of heartbeats in term {state.term}, and {state.role.round} were sent"
+    return (
+        f"acknowledged heartbeat round {answered} in term {state.term}, but only {state.role.round} were sent"
+    )

@@ -56,7 +56,7 @@ class Member:
 
     def __post_init__(self) -> None:
         if not 1 <= self.node_id <= NODE_ID_MAX:
-            raise ValueError(f"node ids are from 1 to {NODE_ID_MAX}: {self}")
+            raise ValueError(f"node IDs must be from 1 to {NODE_ID_MAX}: {self}")
         names = [name for name, _ in self.labels]
         if names != sorted(set(names)):
             raise ValueError(f"labels must be sorted and unique: {self}")
@@ -81,7 +81,7 @@ class Configuration:
         if ids != sorted(set(ids)):
             raise ValueError(f"members must be sorted and unique: {self}")
         if ids and ids[-1] > self.last_id:
-            raise ValueError(f"node {ids[-1]} has an id that was never given: {self}")
+            raise ValueError(f"node ID {ids[-1]} was never assigned: {self}")
         voters = tuple(member.node_id for member in self.records if member.is_voter)
         object.__setattr__(self, "voters", voters)
         learners = tuple(member.node_id for member in self.records if not member.is_voter)
@@ -157,7 +157,7 @@ class Configuration:
         try:
             fields = _take(json.loads(encoded), dict)
         except RecursionError as error:
-            raise ValueError("too many brackets for a configuration") from error
+            raise ValueError("the configuration has too many brackets") from error
         members = tuple(map(_decode_member, _take(fields.get("members"), list)))
         return cls(members, NodeId(_take(fields.get("last_id"), int)), _take(fields.get("level"), int))
 
@@ -185,5 +185,5 @@ def _decode_member(member: object) -> Member:
 def _take(value: object, kind: type[T]) -> T:
     """Returns the value, which must be of this very type: to Python `True` is a number."""
     if type(value) is not kind:
-        raise ValueError(f"{value!r} where a configuration has a {kind.__name__}")
+        raise ValueError(f"invalid configuration value {value!r}: expected {kind.__name__}")
     return value

@@ -24,16 +24,21 @@ _data_directory = click.Path(exists=True, file_okay=False, path_type=Path)
 
 @click.command()
 @click.argument("directories", nargs=-1, required=True, type=_data_directory, metavar="DATA_DIR...")
-@click.option("--check", is_flag=True, help="Read the whole state, and compare it with its checksums.")
+@click.option("--check", is_flag=True, help="Read the entire state and verify its checksums.")
 @click.option(
-    "-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True, help="How."
+    "-o",
+    "--output",
+    type=click.Choice(["table", "json"]),
+    default="table",
+    show_default=True,
+    help="Output format.",
 )
 def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
-    """Shows what lies in the data directories of nodes that are stopped, and changes nothing.
+    """Examine the data directories of stopped nodes.
 
-    Copies will do. LAST is the last entry of the log, APPLIED the one that the state on the disk stands for,
-    at which REVISION and DIGEST are to be compared. Of several directories it says which one has the most.
-    What is damaged is told, with the exit code that a node would end with.
+    This command is read-only and also works on copies. LAST is the last log entry. APPLIED is the last entry
+    in the state file; compare REVISION and DIGEST only at equal APPLIED. Given several directories, it names
+    the most up-to-date one. Damage is reported with the exit code that `kvraft serve` would return.
 
     \b
     kvraft inspect /var/lib/kvraft
@@ -50,14 +55,20 @@ def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
 @click.option(
     "--unsafe-new-cluster",
     is_flag=True,
-    help="Make a new cluster of this one node, without what only the others had.",
+    help="Create a single-node cluster from this node, losing writes that only other nodes had. Required.",
 )
-@click.option("--yes", "words", metavar="WORDS", help="The words that it asks for, for scripts.")
+@click.option(
+    "--yes",
+    "words",
+    metavar="WORDS",
+    help="Skip the prompt by passing the confirmation phrase, 'acknowledged writes may be lost'.",
+)
 def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> None:
-    """Goes on with one node when a majority of the others is lost for good.
+    """Rebuild a cluster from one node after quorum loss.
 
-    The node must be stopped. `kvraft inspect` tells which one has the most. What this may lose is said first,
-    and has to be typed. The old node is kept in DATA_DIR/replaced.
+    Use this only if a majority of the voters is permanently lost. Stop the surviving nodes and choose the
+    most up-to-date one with `kvraft inspect`. The command describes the possible data loss and asks for
+    confirmation. The previous data is kept in DATA_DIR/replaced.
 
     \b
     kvraft recover /var/lib/kvraft --unsafe-new-cluster
@@ -65,7 +76,7 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
     """
     check_python()
     if not unsafe_new_cluster:
-        refuse("say --unsafe-new-cluster: there is no safe way to go on without a majority")
+        refuse("--unsafe-new-cluster is required: recovery after quorum loss can lose acknowledged writes")
     from kvraft.rescue import terminal
 
     sys.exit(terminal.recover(directory, words))
@@ -77,15 +88,17 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
     "--encryption-key",
     "key_file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="The file that the backup was encrypted with.",
+    help="File with the key that encrypted the backup.",
 )
 @click.option(
     "--erasures",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="What `kvctl audit export` wrote last: who was erased since is erased again.",
+    help="Latest output of `kvctl audit export`. Users erased after the backup are erased again.",
 )
 @click.option(
-    "--accept-resurrection", is_flag=True, help="Users that were erased after the backup live again."
+    "--accept-resurrection",
+    is_flag=True,
+    help="Allow a restore without --erasures. Users erased after the backup are restored.",
 )
 @_config_flags_of_restore
 def restore(
@@ -99,10 +112,11 @@ def restore(
     insecure: bool,
     **flags: str | None,
 ) -> None:
-    """Makes a new cluster out of what `kvctl backup create` has written.
+    """Create a new cluster from a backup.
 
-    Do it once, for one node, with an empty data directory and the configuration that it will have. Start it,
-    and it serves; start the other initial members with empty data directories, and it sends them everything.
+    FILE is a scheduled backup or one from `kvctl backup create`. Restore it on one node only, with that
+    node's configuration and an empty data directory. Then start that node, and start the other initial
+    members with empty data directories; they receive the data by replication.
 
     \b
     kvraft restore monday.kvraft --config /etc/kvraft/kvraft.toml --node-id 1 --erasures erasures.jsonl
@@ -110,8 +124,8 @@ def restore(
     check_python()
     if erasures is None and not accept_resurrection:
         refuse(
-            "give --erasures, so that nobody lives again who was erased after the backup, or say "
-            "--accept-resurrection"
+            "the backup may contain users who were erased later: pass --erasures to erase them again, or "
+            "--accept-resurrection to restore them"
         )
     config, _ = or_refuse(lambda: read_flags(file, initial_members, insecure=insecure, flags=flags))
     from kvraft.rescue import terminal

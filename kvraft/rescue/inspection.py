@@ -127,7 +127,8 @@ def _read(directory: DataDirectory, *, reads_all: bool) -> Found:
         if not recovered.base_index <= applied.index <= recovered.last_index:
             raise CorruptionError(
                 f"the state is at index {applied.index}, but the log holds the entries after "
-                f"{recovered.base_index} up to {recovered.last_index}: one of them was lost or exchanged"
+                f"{recovered.base_index} up to {recovered.last_index}: the state or the log was lost or "
+                "replaced"
             )
         configuration = applied.configuration
         for entry in entries_after(log, applied.index):
@@ -158,9 +159,7 @@ def _look_at_state(directory: Path, generation: int, reads_all: bool) -> tuple[A
         try:
             return reader.submit(_read_state, directory, generation, reads_all).result()
         except BrokenProcessPool:
-            raise CorruptionError(
-                f"{directory} is damaged: the process that read it was killed by what it read"
-            ) from None
+            raise CorruptionError(f"{directory} is damaged: the process reading it crashed") from None
 
 
 def _read_state(directory: Path, generation: int, reads_all: bool) -> tuple[Applied, int, int | None]:

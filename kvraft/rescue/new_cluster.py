@@ -54,7 +54,7 @@ def found_cluster(path: Path) -> NewCluster:
     CorruptionError and UnknownCommandError, all without having changed anything, StorageError, OSError."""
     with contextlib.closing(DataDirectory.open(path)) as directory:
         if not directory.is_initialised:
-            raise DataDirectoryError(f"{path} holds no node")
+            raise DataDirectoryError(f"{path} holds no node data")
         target = directory.begin_exchange()
         try:
             with contextlib.closing(SegmentedLog.open(directory.log_directory)) as log:
@@ -73,7 +73,7 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
     old = log.identity
     if log.recovered.hard_state.standing is Standing.DIVERGED:
         raise DataDirectoryError(
-            f"the state of node {old.node_id} was found to differ from a majority's: choose another survivor"
+            f"the state of node {old.node_id} has diverged from the majority's: choose another survivor"
         )
     _apply_all(log, state)
     incarnation = new_incarnation()
@@ -140,7 +140,7 @@ def _alone(configuration: Configuration, node_id: NodeId, incarnation: int) -> C
     member = configuration.member(node_id)
     if member is None:
         raise DataDirectoryError(
-            f"node {node_id} was not a member of its cluster any more: choose another survivor"
+            f"node {node_id} was no longer a member of its cluster: choose another survivor"
         )
     alone = replace(member, is_voter=True, is_standby=False, incarnation=incarnation, build=levels.OWN)
     return replace(configuration, records=(alone,), level=levels.OWN.level_max)

@@ -64,7 +64,7 @@ def restore(file: Path, config: ServerConfig, *, key: bytes | None, erasures: Pa
     erased = erased_after(erasures, backup) if erasures is not None else set()
     with contextlib.closing(DataDirectory.open(config.data_dir)) as directory:
         if directory.is_initialised:
-            raise DataDirectoryError(f"{config.data_dir} holds a node: give an empty directory")
+            raise DataDirectoryError(f"{config.data_dir} already holds a node: use an empty directory")
         target = directory.begin_exchange()
         try:
             generation = _receive(file, key, backup, target / "state")
@@ -107,14 +107,14 @@ def rehearse(file: Path, key: bytes | None, scratch: Path) -> None:
         shutil.rmtree(scratch, ignore_errors=True)
     if check.findings:
         law, subject, detail = check.findings[0]
-        raise BackupError(f"{file} can be loaded, and breaks a law of the state: {law}, {subject}: {detail}")
+        raise BackupError(f"{file} is readable but violates a state invariant: {law}, {subject}: {detail}")
 
 
 def _check(backup: Backup) -> None:
     if backup.data_format not in (*MIGRATED_FORMATS, FORMAT_VERSION):
         kind = "a newer" if backup.data_format > FORMAT_VERSION else "an unreleased"
         raise BackupError(
-            f"the backup is of data format {backup.data_format}, and this program knows format "
+            f"the backup has data format {backup.data_format}, but this version supports format "
             f"{FORMAT_VERSION}: it was written by {kind} build of kvraft ({backup.version})"
         )
     try:

@@ -95,17 +95,20 @@ def _advice(found: Sequence[Found | Unreadable], chosen: Found | None) -> str:
     living = [str(each.path) for each in found if isinstance(each, Unreadable) and each.may_live]
     if living:
         return (
-            f"no survivor is named, since {', '.join(living)} may have more: stop the node there, or see "
-            "that it can be read; leave it out only if it is lost for good"
+            f"no survivor selected, because {', '.join(living)} may have newer data: stop its node or make "
+            "it readable; omit it only if it is permanently lost"
         )
     if chosen is None:
-        return "no survivor can be named: these are not of one cluster, or none of them can be relied on"
+        return "no survivor selected: the directories belong to different clusters, or none is usable"
     if sum(isinstance(each, Found) for each in found) >= chosen.configuration.quorum:
         return (
-            "a majority can be read: start these nodes, which loses nothing. Only if that is impossible, "
-            f"{chosen.path} has the most"
+            "a majority is readable: start these nodes to recover without data loss. If that is "
+            f"impossible, {chosen.path} is the most up to date"
         )
-    return f"{chosen.path} has the most: to go on without the others, `kvraft recover {chosen.path}`"
+    return (
+        f"{chosen.path} is the most up to date: to continue without the other nodes, run `kvraft recover "
+        f"{chosen.path}`"
+    )
 
 
 def _members(configuration: Configuration) -> str:
@@ -142,9 +145,9 @@ def recover(path: Path, words: str | None) -> int:
         return _refused(node.problem, node.exit_code)
     click.echo(_warning(node))
     if words is None:
-        words = click.prompt(f"Type '{WORDS}' to go on", default="", show_default=False)
+        words = click.prompt(f"Type '{WORDS}' to continue", default="", show_default=False)
     if words.strip() != WORDS:
-        return _refused(f"'{WORDS}' was not said; nothing was changed", exit_codes.USAGE)
+        return _refused(f"the confirmation '{WORDS}' was not entered; nothing was changed", exit_codes.USAGE)
     try:
         founded = found_cluster(path)
     except DataDirectoryError as error:
@@ -152,7 +155,7 @@ def recover(path: Path, words: str | None) -> int:
     except CorruptionError as error:
         return _refused(str(error), exit_codes.CORRUPTION)
     except (StorageError, OSError) as error:
-        return _refused(f"{error}. Start this command again when that is mended", exit_codes.STORAGE_FAILURE)
+        return _refused(f"{error}. Fix the problem and run this command again", exit_codes.STORAGE_FAILURE)
     except UnknownCommandError as error:
         return _refused(str(error), exit_codes.UNKNOWN_COMMAND)
     click.echo(_what_next(founded))
@@ -162,7 +165,7 @@ def recover(path: Path, words: str | None) -> int:
 def restore(file: Path, config: ServerConfig, *, key_file: Path | None, erasures: Path | None) -> int:
     """Makes the data directory of the first node of a new cluster. Returns the exit code."""
     if not config.initial_members:
-        return _refused("a restored cluster needs its initial_members", exit_codes.USAGE)
+        return _refused("a restore requires initial_members", exit_codes.USAGE)
     try:
         key = None if key_file is None else key_file.read_bytes()
         restored = restoring.restore(file, config, key=key, erasures=erasures)
@@ -171,7 +174,7 @@ def restore(file: Path, config: ServerConfig, *, key_file: Path | None, erasures
     except DataDirectoryError as error:
         return _refused(str(error), exit_codes.DATA_DIRECTORY_REFUSED)
     except (StorageError, OSError) as error:
-        return _refused(f"{error}. Start this command again when that is mended", exit_codes.STORAGE_FAILURE)
+        return _refused(f"{error}. Fix the problem and run this command again", exit_codes.STORAGE_FAILURE)
     click.echo(_what_was_restored(restored, config))
     return exit_codes.OK
 
@@ -180,21 +183,22 @@ def _what_was_restored(restored: Restored, config: ServerConfig) -> str:
     backup, identity = restored.backup, restored.identity
     others = [str(node_id) for node_id in sorted(config.initial_members) if node_id != config.node_id]
     text = f"""\
-Cluster {identity.cluster_name} ({identity.cluster_id:016x}) begins with node {identity.node_id} at revision \
-{restored.revision}, with what cluster
-{backup.cluster_name} ({backup.cluster_id:016x}) had at revision {backup.revision}, \
+Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {identity.node_id} at revision \
+{restored.revision}, restored from cluster
+{backup.cluster_name} ({backup.cluster_id:016x}) at revision {backup.revision}, \
 {backup.clock.isoformat(timespec="seconds")}. Users erased again: {restored.erased_users}.
 
-1. Start node {identity.node_id}: it serves."""
+1. Start node {identity.node_id}. It serves requests immediately."""
     if others:
         text += f"""
-2. Start node {" and ".join(others)} with empty data directories and the same initial_members: they are
-   sent everything, and vote then."""
+2. Start node {" and ".join(others)} with empty data directories and the same initial_members: they
+   receive a snapshot and then become voters."""
     if restored.ended_tokens:
         text += f"""
 
-Tokens ended: {restored.ended_tokens}, since one may have been revoked. Where rights count nobody comes in
-without one: start node {identity.node_id} with `local_socket`, and make others there (docs/operating/recovery.md)."""
+Tokens revoked: {restored.ended_tokens}, because the backup does not record later revocations. If auth is
+enabled, start node {identity.node_id} with `local_socket` and create new tokens through that socket
+(docs/operating/recovery.md)."""
     return text
 
 
@@ -207,13 +211,12 @@ def _warning(node: Found) -> str:
     identity = node.identity
     return f"""\
 Node {identity.node_id} of cluster {identity.cluster_name} ({identity.cluster_id:016x}) becomes a new cluster
-of one node, with all that it has: up to entry {node.last_index} of term {node.last_term}.
+of one node, with its log up to entry {node.last_index} of term {node.last_term}.
 
-Lost is what the other nodes had and this one has not, although it was acknowledged: writes, messages, blocks,
-logouts, and erasures, so that a user who was erased there may live on here. What was never acknowledged may
-have happened. Sessions and leases end, with the keys attached to them; devices may be given messages again
-that they have acknowledged. If a majority of the nodes can still be started, start them instead: that loses
-nothing.
+Acknowledged changes that reached only the other nodes will be lost: writes, messages, blocks, logouts and
+erasures, so erased users may reappear. Unacknowledged writes may take effect. All sessions and leases end,
+and their attached keys are deleted. Acknowledged messages may be redelivered. If a majority of the nodes can
+still be started, start them instead: no data is lost that way.
 """
 
 
@@ -227,11 +230,11 @@ def _what_next(founded: NewCluster) -> str:
         peer_address=member.peer_address,
     )
     return f"""\
-Cluster {identity.cluster_name} ({identity.cluster_id:016x}) begins with node {identity.node_id} at revision \
+Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {identity.node_id} at revision \
 {founded.revision}.
 
-1. Move the data directories of all other old nodes aside, so that they never serve as the old cluster again.
+1. Move the data directories of all other old nodes aside, so that the old cluster cannot restart.
 2. Start this node with its usual configuration, including TLS. If it uses `join`, replace only that value:
    --join {invitation.encode()}
 3. Add the others as new nodes: kvctl member add CLIENT_ADDRESS PEER_ADDRESS
-4. Delete {founded.replaced}, where the old node is kept, when nobody needs it any more."""
+4. Delete {founded.replaced}, which holds the previous data, when you no longer need it."""

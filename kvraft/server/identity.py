@@ -64,8 +64,8 @@ def open_log(directory: DataDirectory, config: ServerConfig) -> SegmentedLog:
         and sorted(config.initial_members) != sorted(found.founders.members)
     ):
         logger.warning(
-            "initial_members are not those that the cluster began with; they count only then, and `kvctl "
-            "member` changes who belongs to it",
+            "initial_members differs from the bootstrap membership and is ignored; use `kvctl member` to "
+            "change the membership",
             cluster_began_with=sorted(found.founders.members),
         )
     return log

@@ -67,8 +67,8 @@ DRAIN_TIMEOUT_S = 5.0
 """How long an orderly stop waits for a successor and for the answers it owes."""
 WATCH_INTERVAL_S = 0.5
 REMOVED = (
-    "this node was removed from the cluster and ends; to use the machine again, start a new node with an "
-    "empty data directory and what `kvctl member add` prints"
+    "this node was removed from the cluster and is exiting; to reuse the machine, start a new node with an "
+    "empty data directory and an invitation from `kvctl member add`"
 )
 STOP_GRACE_S = 2.0
 """How long calls that are under way may take to end once the ports close."""
@@ -116,13 +116,13 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
         logger.error("cannot listen", error=str(error))
         return exit_codes.ADDRESS_IN_USE
     except CorruptionError as error:
-        logger.critical("stored data is damaged; this node stops, the others go on", error=str(error))
+        logger.critical("stored data is corrupt; stopping this node", error=str(error))
         return exit_codes.CORRUPTION
     except StorageError as error:
-        logger.critical("the disk failed; this node stops, the others go on", error=str(error))
+        logger.critical("storage failure; stopping this node", error=str(error))
         return exit_codes.STORAGE_FAILURE
     except FeatureLevelError as error:
-        logger.critical("another version has to run here", error=str(error))
+        logger.critical("this version does not support the cluster's feature level", error=str(error))
         return exit_codes.FEATURE_LEVEL
     except UnknownCommandError as error:
         logger.critical("this node must stop", error=str(error))
@@ -208,7 +208,7 @@ class _Server:
         self._address_book = AddressBook(identity.founders, config.initial_members)
         recovered = self._log.recovered
         if recovered.torn_bytes:
-            logger.warning("an unfinished last write was cut off the log", bytes=recovered.torn_bytes)
+            logger.warning("truncated an incomplete write at the end of the log", bytes=recovered.torn_bytes)
         installed = recovered.installed_snapshot
         state = open_state(
             directory.state_directory,
@@ -308,7 +308,7 @@ class _Server:
         try:
             changed = reloaded(self._config, within_limits(load()))
         except ConfigError as error:
-            logger.error("not reloaded", error=str(error))
+            logger.error("configuration not reloaded", error=str(error))
             return
         self._config = changed
         self._apply(changed)
@@ -431,7 +431,7 @@ class _Server:
             if (kind, node_id) not in self._logged_alarms:
                 logger.warning("alarm", kind=name_of(kind), member=node_id, message=alarm.message)
         for kind, node_id in self._logged_alarms - found.keys():
-            logger.info("alarm ended", kind=name_of(kind), member=node_id)
+            logger.info("alarm cleared", kind=name_of(kind), member=node_id)
         self._logged_alarms = found.keys()
 
     async def _drain(self, owner: asyncio.Task[None]) -> None:

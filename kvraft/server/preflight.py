@@ -20,7 +20,11 @@ def within_limits(config: ServerConfig) -> ServerConfig:
     limit = raise_limit()
     connections_max = client_connections(config.client_connections_max, limit)
     if connections_max < config.client_connections_max:
-        logger.warning("few open files are allowed", limit=limit, client_connections_max=connections_max)
+        logger.warning(
+            "the open file limit restricts client connections",
+            limit=limit,
+            client_connections_max=connections_max,
+        )
     return replace(config, client_connections_max=connections_max)
 
 

@@ -122,7 +122,7 @@ class ScheduledBackups:
         if not self._node.leader_id:
             return
         for duty, do in (
-            ("the list of erased users", self._note_erasures),
+            ("updating the erasure list", self._note_erasures),
             ("deleting old backups", self._prune),
             ("a scheduled backup", self._back_up),
         ):
@@ -175,7 +175,7 @@ class ScheduledBackups:
         except BaseException:
             self._shelf.discard(path, file)
             raise
-        logger.info("backup made", file=str(path), revision=made.revision, rows=made.row_count)
+        logger.info("backup created", file=str(path), revision=made.revision, rows=made.row_count)
         # Before whatever may fail: a backup that is tried again and again must not fill the disk.
         await self._prune()
         if leases.get(self._node.state, LOADED) is None and self._fits_copy():
@@ -205,7 +205,7 @@ class ScheduledBackups:
             logger.info("old backup deleted", file=str(backups[time]))
         ahead = {path for time, path in backups.items() if time > now}
         for path in ahead - self._ahead:
-            logger.warning("a backup is of a time to come, and stays until then", file=str(path))
+            logger.warning("backup has a future timestamp and is retained until then", file=str(path))
         self._ahead = ahead
 
     async def _note_erasures(self) -> None:
@@ -217,7 +217,7 @@ class ScheduledBackups:
             damaged = await asyncio.to_thread(self._erasures.note, audit.erasures_after(view, after))
             noted = read_revision(view)
         if damaged:
-            logger.warning("lines of the list of erased users were cut off, and left out", lines=damaged)
+            logger.warning("skipped truncated lines in the erasure list", lines=damaged)
         version = await asyncio.to_thread(self._erasures.version)
         if version is not None and version != self._noted_in:
             await self._hand_on(self._erasures.path)
@@ -278,4 +278,4 @@ async def _run(command: list[str]) -> None:
         finally:
             process.kill()
     if code:
-        raise BackupError(f"backup_command {command[0]} ended with exit code {code} for {command[-1]}")
+        raise BackupError(f"backup_command {command[0]} failed with exit code {code} for {command[-1]}")

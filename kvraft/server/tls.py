@@ -98,7 +98,7 @@ class NodeTls:
             self.alarms[cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING] = warnings
             if time.monotonic() >= self._remind_at_s:
                 self._remind_at_s = time.monotonic() + _REMINDER_INTERVAL_S
-                logger.warning("certificate ends soon", detail=warnings)
+                logger.warning("certificate expires soon", detail=warnings)
         return is_renewed
 
     def ports(self) -> Iterator[tuple[str, PortCredentials]]:

@@ -78,9 +78,9 @@ class DataDirectory:
                 directory = cls(path, descriptor)
                 if not directory.is_initialised and any(directory.state_directory.iterdir()):
                     raise DataDirectoryError(
-                        f"{path} holds a state and no log: part of it was removed, and with it the node's "
-                        "votes. Put the log back, or move the whole directory aside, run `kvctl member "
-                        "reseed` for the node, and start it again"
+                        f"{path} has a state but no log, so the node's votes are lost. Restore the log, or "
+                        "move the whole directory aside, run `kvctl member reseed` for the node, and start "
+                        "it again"
                     )
             except BaseException:
                 os.close(descriptor)
@@ -111,14 +111,14 @@ class DataDirectory:
             try:
                 if not (path / _FORMAT).exists():
                     raise DataDirectoryError(
-                        f"{path} holds no {_FORMAT}, so it is no data directory of kvraft"
+                        f"{path} is not a kvraft data directory: it has no {_FORMAT} file"
                     )
                 _check_known_format(path)
                 _check_access(path, os.R_OK)
                 if (path / _NEW).is_dir():
                     raise DataDirectoryError(
-                        f"a recovery of {path} was cut short where it counted already; start the node, which "
-                        "finishes it"
+                        f"a recovery of {path} was interrupted after its commit point; start the node to "
+                        "complete it"
                     )
             except BaseException:
                 os.close(descriptor)
@@ -160,8 +160,7 @@ class DataDirectory:
         take the place of this one. Raises DataDirectoryError, OSError."""
         if (self.path / REPLACED).exists():
             raise DataDirectoryError(
-                f"{self.path / REPLACED} holds what was there before another exchange; move it elsewhere, or "
-                "delete it"
+                f"{self.path / REPLACED} holds the data replaced by an earlier recovery; move or delete it"
             )
         self.abandon_exchange()
         create_directory(self.path / _NEW_UNFINISHED)
@@ -223,7 +222,9 @@ def create_directory(path: Path) -> None:
 def _lock(path: Path) -> int:
     """Returns the descriptor that holds the lock; the kernel lets go of it even if the process is killed."""
     descriptor = os.open(path / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    _take_lock(path, descriptor, fcntl.LOCK_EX, "stop it first, or give this node a directory of its own")
+    _take_lock(
+        path, descriptor, fcntl.LOCK_EX, "stop that process, or use a separate directory for this node"
+    )
     with contextlib.suppress(OSError):  # on a full disk as well: whose it is the lock alone decides
         os.pwrite(descriptor, f"{os.getpid()}\n".ljust(_OWNER_BYTES).encode(), 0)
     return descriptor
@@ -236,7 +237,7 @@ def _lock_to_read(path: Path) -> int:
         descriptor = os.open(path / _LOCK, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
         return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    _take_lock(path, descriptor, fcntl.LOCK_SH, "ask the node itself (`kvctl status`), or stop it first")
+    _take_lock(path, descriptor, fcntl.LOCK_SH, "query the running node (`kvctl status`), or stop it first")
     return descriptor
 
 
@@ -284,8 +285,8 @@ def _check_access(path: Path, mode: int) -> None:
                 needed = mode | os.X_OK if name in directories else mode
                 if not os.access(found, needed, effective_ids=True):
                     raise DataDirectoryError(
-                        f"{found} is not for this user to read and write: give {path} and all in it to the "
-                        "user that the node runs as (chown -R)"
+                        f"{found} is not readable and writable by this user: make the user that runs the "
+                        f"node the owner of {path} (chown -R)"
                     )
 
 
@@ -306,7 +307,7 @@ def read_format(path: Path) -> tuple[int, str]:
     text = (path / _FORMAT).read_text(errors="replace").strip()
     match = re.fullmatch(r"([0-9]{1,9})(?: (migrating|deleting|moving))?", text)
     if match is None:
-        raise DataDirectoryError(f"{path / _FORMAT} holds {text[:40]!r} and not the number of a format")
+        raise DataDirectoryError(f"{path / _FORMAT} contains {text[:40]!r}, which is not a format number")
     return int(match[1]), match[2] or ""
 
 
@@ -346,8 +347,8 @@ def _check_known_format(path: Path) -> None:
     else:
         return
     raise DataDirectoryError(
-        f"the data directory {path} is of format {data_format}{phase and ' (partly migrated)'}, and this "
-        f"program uses format {FORMAT_VERSION}. Nothing was changed. {advice}"
+        f"the data directory {path} has format {data_format}{phase and ' (partly migrated)'}, but this "
+        f"version uses format {FORMAT_VERSION}. Nothing was changed. {advice}"
     )
 
 
@@ -355,7 +356,7 @@ def _claim_empty(path: Path) -> None:
     foreign = sorted({entry.name for entry in path.iterdir()} - _FOREIGN_ALLOWED)
     if foreign:
         raise DataDirectoryError(
-            f"{path} holds {', '.join(foreign[:5])} but no {_FORMAT}, so it is not kvraft's: give the node "
-            "an empty directory"
+            f"{path} holds {', '.join(foreign[:5])} but no {_FORMAT}, so it is not a kvraft data directory: "
+            "use an empty directory"
         )
     write_format(path, FORMAT_VERSION)

@@ -58,7 +58,7 @@ class _Certified:
             key_pem = text_files.read_pem(directory / f"{name}-key.pem")
             key = serialization.load_pem_private_key(key_pem, None)
         except (OSError, ValueError, TypeError) as error:
-            raise TlsError(f"{path} is no authority that `kvraft certs init` has made: {error}") from None
+            raise TlsError(f"{path} is not a CA created by `kvraft certs init`: {error}") from None
         assert isinstance(key, ec.EllipticCurvePrivateKey)
         return cls(certificate, key)
 
@@ -88,11 +88,14 @@ class Authorities:
     def create(cls, directory: Path, cluster_name: str) -> Authorities:
         """Makes the authorities of a cluster, in a directory that has none. Raises TlsError."""
         if not cluster_name.strip():
-            raise TlsError("a cluster has a name")
+            raise TlsError("the cluster name must not be empty")
         _make_directory(directory)
         for name, whose in ((_CALLERS, "callers"), (_PEERS, "peers")):
             if (directory / f"{name}.pem").exists():
-                raise TlsError(f"{directory} has authorities already; every certificate of theirs would end")
+                raise TlsError(
+                    f"{directory} already contains CAs; replacing them would invalidate all their "
+                    "certificates"
+                )
             common_name = f"kvraft {cluster_name[:_CLUSTER_CHARACTERS]} {whose}"
             _sign(common_name, None, AUTHORITY_LIFE).write(directory, name)
         return cls(directory)
@@ -114,7 +117,9 @@ class Authorities:
     def certify_caller(self, name: str, life: timedelta = LEAF_LIFE) -> TlsFiles:
         """Makes what a caller needs, in a directory of its own. Raises TlsError."""
         if name.startswith(".") or "/" in name:
-            raise TlsError(f"{name!r} is to be the name of a directory, without a slash or a dot before it")
+            raise TlsError(
+                f"{name!r} is used as a directory name, so it must not contain a slash or start with a dot"
+            )
         directory = self._directory / name
         client = _sign(name, self._callers, life, (), (_CLIENT,))
         _make_directory(directory)
@@ -140,7 +145,7 @@ def _sign(
     try:
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     except ValueError:
-        raise TlsError(f"{name!r} is no name for a certificate: it needs 1 to 64 characters") from None
+        raise TlsError(f"{name!r} is not a valid certificate name: it must have 1 to 64 characters") from None
     now = datetime.now(UTC)
     builder = (
         x509.CertificateBuilder()
@@ -170,7 +175,7 @@ def _alternative_name(host: str) -> x509.GeneralName:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
         if _HOST.fullmatch(host) is None:
-            raise TlsError(f"{host!r} is neither a name nor an address of a machine") from None
+            raise TlsError(f"{host!r} is not a valid DNS name or IP address") from None
         return x509.DNSName(host)
 
 
@@ -178,7 +183,7 @@ def _make_directory(path: Path) -> None:
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise TlsError(f"{path} cannot be made: {error.strerror}") from None
+        raise TlsError(f"{path} cannot be created: {error.strerror}") from None
 
 
 def _replace(path: Path, data: bytes) -> None:

@@ -30,7 +30,9 @@ class TlsFiles:
     def __post_init__(self) -> None:
         """Raises TlsError."""
         if (self.cert_file is None) is not (self.key_file is None):
-            raise TlsError(f"{self.cert_file or self.key_file}: a certificate and its key are given together")
+            raise TlsError(
+                f"{self.cert_file or self.key_file}: a certificate and its key must be given together"
+            )
 
     @property
     def exports(self) -> str:
@@ -46,7 +48,7 @@ def check_private(key_file: Path | None) -> None:
     except OSError:
         return  # who reads it says why it cannot be read
     if is_open:
-        raise TlsError(f"{key_file} can be read by everybody on this machine: chmod 600 {key_file}")
+        raise TlsError(f"{key_file} is readable by all users: run chmod 600 {key_file}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,10 +166,10 @@ class WatchedFiles:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             with pem.as_files() as normalized:
                 if normalized.cert_file is not None:
-                    what = f"{cert_file} and {key_file} are no certificate and the key of it"
+                    what = f"{cert_file} and {key_file} are not a matching certificate and key"
                     context.load_cert_chain(normalized.cert_file, normalized.key_file, password="")
                 if normalized.ca_file is not None:
-                    what = f"{ca_file} holds no certificates of authorities"
+                    what = f"{ca_file} contains no CA certificates"
                     context.load_verify_locations(normalized.ca_file)
         except OSError as error:
             raise TlsError(f"{what}: {getattr(error, 'reason', None) or error.strerror}") from None

@@ -26,10 +26,10 @@ def renew(link: str, credentials: Renewable) -> bool:
     try:
         is_new = credentials.renew()
     except TlsError as error:
-        logger.error("certificate refused; the one before stays in use", link=link, error=str(error))
+        logger.error("certificate rejected; the previous one stays in use", link=link, error=str(error))
         return False
     if is_new:
-        logger.info("new certificate", link=link)
+        logger.info("new certificate loaded", link=link)
     return is_new
 
 

@@ -119,7 +119,7 @@ class StateCheck:
             self.found(
                 DANGLING_REFERENCE,
                 _body_subject(body_key),
-                f"{found} entries refer to it, and it is not there",
+                f"is missing, but {found} entries refer to it",
             )
 
     def _body(self, row_key: bytes, row: bytes) -> None:
@@ -128,7 +128,7 @@ class StateCheck:
         subject = _body_subject(body_key)
         if not is_count:
             if self._state.get(keys.body_references_key(body_key)) is None:
-                self.found(REFERENCE_COUNT, subject, "its references are not counted")
+                self.found(REFERENCE_COUNT, subject, "has no reference count")
             try:
                 message_pb2.Message.FromString(row)
             except DecodeError as error:
@@ -137,9 +137,11 @@ class StateCheck:
         found = self._references.pop(body_key, 0)
         counted = _U32.unpack(row)[0] if len(row) == _U32.size else -1
         if not found:
-            self.found(ORPHANED_BODY, subject, f"no entry refers to it, and {counted} are counted")
+            self.found(ORPHANED_BODY, subject, f"no entry refers to it, but its reference count is {counted}")
         elif counted != found:
-            self.found(REFERENCE_COUNT, subject, f"{found} entries refer to it, {counted} are counted")
+            self.found(
+                REFERENCE_COUNT, subject, f"{found} entries refer to it, but its reference count is {counted}"
+            )
 
     def _lease_session(self, row_key: bytes) -> None:
         lease_id, user_id, device_id = keys.session_of_lease_row(row_key)
@@ -151,18 +153,24 @@ class StateCheck:
             self.found(
                 MISPLACED_INDEX,
                 subject,
-                f"it has a row for a session of user {user_id!r}, device {device_id!r}, that is not its",
+                f"lists a session of user {user_id!r}, device {device_id!r}, that does not belong to it",
             )
         slot = keys.slot_of_row(row_key)
         if self._state.get(keys.lease_slot_key(lease_id, slot)) is None:
-            self.found(MISPLACED_INDEX, subject, f"it has sessions in slot {slot}, and no row says so")
+            self.found(
+                MISPLACED_INDEX, subject, f"has sessions in slot {slot}, but no index row for that slot"
+            )
 
     def _lease_slots(self) -> Iterator[None]:
         for row_key, _ in self._state.scan(*keys.LEASE_SLOTS):
             yield
             lease_id, slot = keys.slot_of_lease_row(row_key)
             if next(self._state.scan(*keys.lease_session_range(slot, lease_id)), None) is None:
-                self.found(MISPLACED_INDEX, f"lease {lease_id}", f"it has no sessions in slot {slot}")
+                self.found(
+                    MISPLACED_INDEX,
+                    f"lease {lease_id}",
+                    f"is indexed for slot {slot}, but has no sessions there",
+                )
 
     def _sent(self) -> Iterator[None]:
         for row_key, row in self._state.scan(*keys.SENT):
@@ -170,7 +178,7 @@ class StateCheck:
             try:
                 SendResult(row[sent.FINGERPRINT_BYTES :]).tell_service(message_pb2.SendMessageResponse())
             except UNREADABLE as error:
-                self.found(UNREADABLE_ROW, "memory for duplicates", f"row {row_key.hex()}: {error}")
+                self.found(UNREADABLE_ROW, "deduplication records", f"row {row_key.hex()}: {error}")
 
     def _due(self) -> Iterator[None]:
         slot = -1
@@ -182,12 +190,16 @@ class StateCheck:
                 self.found(
                     MISPLACED_INDEX,
                     queue_subject(user_id, device_id),
-                    "it is in the index of what is due at another time",
+                    "has a different time in the deadline index",
                 )
             elif keys.slot_of_row(row_key) != slot:
                 slot = keys.slot_of_row(row_key)
                 if self._state.get(keys.due_slot_key(due_ms, slot)) is None:
-                    self.found(MISPLACED_INDEX, f"slot {slot}", f"no row says that it is due at {due_ms}")
+                    self.found(
+                        MISPLACED_INDEX,
+                        f"slot {slot}",
+                        f"its deadline {due_ms} is missing from the deadline index",
+                    )
 
     def _due_slots(self) -> Iterator[None]:
         for row_key, _ in self._state.scan(*keys.DUE_SLOTS):
@@ -195,7 +207,9 @@ class StateCheck:
             due_ms, slot = keys.slot_of_due_row(row_key)
             first = next(self._state.scan(*keys.due_range(slot)), None)
             if first is None or keys.queue_of_due_row(first[0])[0] != due_ms:
-                self.found(MISPLACED_INDEX, f"slot {slot}", f"it is not due at {due_ms}")
+                self.found(
+                    MISPLACED_INDEX, f"slot {slot}", f"is indexed at {due_ms}, which is not its deadline"
+                )
 
     def _audit(self) -> Iterator[None]:
         for row_key, row in self._state.scan(*keys.AUDIT):
@@ -216,7 +230,7 @@ class StateCheck:
         read."""
         row = self._state.get(row_key)
         if row is None:
-            self.found(DANGLING_REFERENCE, subject, "there are rows of it, and it is not there")
+            self.found(DANGLING_REFERENCE, subject, "does not exist, but still has rows")
             return None
         read = read_row(decode, row)
         if read is None:
@@ -265,7 +279,7 @@ class _User:
             case b"q":
                 self._of_queue(name, row)
             case _:
-                self._check.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} is of no known kind")
+                self._check.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:
         if self._queue is not None:
@@ -283,7 +297,9 @@ class _User:
         for what, count in counted.items():
             if count != self._counts[what]:
                 self._check.found(
-                    COUNTER_LAW, self.subject, f"{what} is {count}, and there are {self._counts[what]}"
+                    COUNTER_LAW,
+                    self.subject,
+                    f"{what} is {count}, but the actual count is {self._counts[what]}",
                 )
 
     def _dangling(self, detail: str) -> None:
@@ -295,7 +311,9 @@ class _User:
             group_pb2.GroupMember.FromString, self._check.state.get(keys.member_key(group_id, self._user_id))
         )
         if member is None or member.join_revision != joined:
-            self._dangling(f"is in group {group_id!r} since revision {joined}, which does not know it")
+            self._dangling(
+                f"joined group {group_id!r} at revision {joined}, but the group has no matching member"
+            )
 
     def _contact(self, contact_id: str, contact: contact_pb2.Contact) -> None:
         self._counts["contacts"] += 1
@@ -304,7 +322,7 @@ class _User:
             self._check.found(
                 MISPLACED_INDEX,
                 self.subject,
-                f"contact {contact_id!r} is not under revision {contact.mod_revision}",
+                f"contact {contact_id!r} is not indexed under revision {contact.mod_revision}",
             )
 
     def _contact_change(self, rest: bytes, row: bytes) -> None:
@@ -327,7 +345,8 @@ class _User:
             self._check.found(
                 MISPLACED_INDEX,
                 self.subject,
-                f"revision {revision} names contact {contact_id!r}, which is not of it",
+                f"the index of revision {revision} lists contact {contact_id!r}, which does not have that "
+                "revision",
             )
 
     def _session(self, device_id: str, session: session_pb2.Session) -> None:
@@ -335,12 +354,14 @@ class _User:
         if self._user is not None and find_device(self._user, device_id) is None:
             self._dangling(f"has a session of device {device_id!r}, which is not registered")
         if leases.find(state, session.lease_id) is None:
-            self._dangling(f"the session of device {device_id!r} is of lease {session.lease_id}, which ended")
+            self._dangling(
+                f"the session of device {device_id!r} uses lease {session.lease_id}, which no longer exists"
+            )
         elif state.get(keys.lease_session_key(session.lease_id, self._user_id, device_id)) is None:
             self._check.found(
                 MISPLACED_INDEX,
                 self.subject,
-                f"the session of device {device_id!r} is not among those of lease {session.lease_id}",
+                f"the session of device {device_id!r} is not listed under lease {session.lease_id}",
             )
 
     def _prekeys(self, rest: bytes, row: bytes) -> None:
@@ -391,10 +412,10 @@ class _Group:
                 self._owners += member.role == group_pb2.GROUP_ROLE_OWNER
                 if self._check.state.get(keys.user_group_key(user_id, self._group_id)) is None:
                     self._check.found(
-                        DANGLING_REFERENCE, self.subject, f"its member {user_id!r} does not know of it"
+                        DANGLING_REFERENCE, self.subject, f"member {user_id!r} has no matching membership row"
                     )
             case _:
-                self._check.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} is of no known kind")
+                self._check.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:
         if self._group is None:
@@ -403,7 +424,7 @@ class _Group:
             self._check.found(
                 COUNTER_LAW,
                 self.subject,
-                f"member_count is {self._group.member_count}, and there are {self._members}",
+                f"member_count is {self._group.member_count}, but the actual count is {self._members}",
             )
         if not self._owners:
             self._check.found(COUNTER_LAW, self.subject, "it has no owner")

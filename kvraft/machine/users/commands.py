@@ -39,7 +39,7 @@ def apply(
     if kind is None and not len(UnknownFieldSet(command)):
         return Failed(Reason.INVALID_ARGUMENT)
     if kind is None or kind not in FUNCTIONS:
-        raise UnknownCommandError(f"a command of user data is of kind {kind}, which this node does not know")
+        raise UnknownCommandError(f"unknown user data command kind {kind}")
     response = FUNCTIONS[kind](space, getattr(command, kind))
     if isinstance(response, SendResult):
         return response

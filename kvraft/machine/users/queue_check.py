@@ -49,7 +49,7 @@ class QueueCheck:
                 self._due(_U64.unpack_from(name)[0])
                 self._body(entry)
             case _:
-                self._check.found(UNREADABLE_ROW, self._subject, f"row {rest.hex()} is of no known kind")
+                self._check.found(UNREADABLE_ROW, self._subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:
         """Compares what was counted: there are no more rows."""
@@ -58,36 +58,36 @@ class QueueCheck:
             return
         for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters"):
             if getattr(row, what) != self._counts[what]:
-                self._counter(f"{what} is {getattr(row, what)}, and there are {self._counts[what]}")
+                self._counter(f"{what} is {getattr(row, what)}, but the actual count is {self._counts[what]}")
         given = row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged + row.skipped
         if row.next_seq - 1 != given:
-            self._counter(f"{row.next_seq - 1} numbers were given, and {given} are accounted for")
+            self._counter(f"{row.next_seq - 1} sequence numbers were assigned, but {given} are accounted for")
         floor = self._first_seq - 1 if self._first_seq else row.next_seq - 1
         if row.ack_floor != floor:
-            self._counter(f"ack_floor is {row.ack_floor}, and all up to {floor} are gone")
+            self._counter(f"ack_floor is {row.ack_floor}, but all messages up to {floor} are removed")
         if (
             row.due_ms
             and self._check.state.get(keys.due_key(row.due_ms, self._user_id, self.device_id)) is None
         ):
-            self._misplaced(f"something is due at {row.due_ms}, and the index of what is due does not say so")
+            self._misplaced(f"the deadline {row.due_ms} is missing from the deadline index")
         if self._due_ms is not None and not 0 < row.due_ms <= self._due_ms:
-            self._misplaced(f"something is due at {self._due_ms}, and the queue says {row.due_ms}")
+            self._misplaced(f"the next deadline is {self._due_ms}, but the queue records {row.due_ms}")
 
     def _entry(self, seq: int, entry: EntryRow) -> None:
         self._counts["live"] += 1
         self._counts["live_bytes"] += entry.size_bytes
         self._first_seq = self._first_seq or seq
         if self._queue is not None and seq >= self._queue.next_seq:
-            self._counter(f"message {seq} is there, and the next number is {self._queue.next_seq}")
+            self._counter(f"message {seq} exists, but the next sequence number is {self._queue.next_seq}")
         self._due(entry.expire_ms)
         self._body(entry)
         state = self._check.state
         if entry.collapse_key and state.get(
             keys.collapse_row_key(self._key, entry.collapse_key)
         ) != _U64.pack(seq):
-            self._misplaced(f"message {seq} is not under its collapse key")
+            self._misplaced(f"message {seq} is missing from the collapse key index")
         if entry.own_expiry and state.get(keys.expiry_key(self._key, entry.expire_ms, seq)) is None:
-            self._misplaced(f"message {seq} is not under its expiry")
+            self._misplaced(f"message {seq} is missing from the expiry index")
 
     def _body(self, entry: EntryRow) -> None:
         if entry.body_id:
@@ -97,7 +97,7 @@ class QueueCheck:
 
     def _names_entry(self, what: str, seq: int) -> None:
         if self._check.state.get(keys.entry_key(self._key, seq)) is None:
-            self._misplaced(f"a row by {what} names message {seq}, which is not there")
+            self._misplaced(f"the {what} index refers to the missing message {seq}")
 
     def _due(self, due_ms: int) -> None:
         self._due_ms = due_ms if self._due_ms is None else min(self._due_ms, due_ms)

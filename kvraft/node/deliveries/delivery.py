@@ -63,12 +63,15 @@ REMEMBERED_MAX = 10_000
 _ENDS = {
     SessionEnd.CLOSED: (Reason.SESSION_CLOSED, "the session was closed"),
     SessionEnd.REVOKED: (Reason.SESSION_REVOKED, "the user was logged out; sign in again"),
-    SessionEnd.EXPIRED: (Reason.SESSION_EXPIRED, "the session ended with its lease; open another one"),
+    SessionEnd.EXPIRED: (
+        Reason.SESSION_EXPIRED,
+        "the session's lease expired or was revoked; open a new session",
+    ),
     SessionEnd.REMOVED: (Reason.DEVICE_NOT_FOUND, "the device was removed"),
 }
-_SUPERSEDED = "another session of the device took over; open a session again if it is to be served here"
-_ATTACHED_AGAIN = "the device was attached once more, by this stream or another one"
-_NOT_LEADER = "this node does not lead; attach at the leader"
+_SUPERSEDED = "another session of the device took over; open a new session to receive here"
+_ATTACHED_AGAIN = "a newer attachment of the device, on this or another stream, replaced this one"
+_NOT_LEADER = "this node is not the leader; attach at the leader"
 
 
 class DeliveryHub:
@@ -152,7 +155,7 @@ class DeliveryHub:
             self._end_stream(
                 stream,
                 Reason.SLOW_CONSUMER,
-                f"the stream took nothing for {READER_TIMEOUT_MS // 1000} s; attach again, and read on",
+                f"the stream was not read for {READER_TIMEOUT_MS // 1000} s; attach again to resume",
                 failed=True,
             )
             self._stalled.pop(stream, None)
@@ -208,7 +211,7 @@ class DeliveryHub:
         if order.attachment_id in stream.attachments:
             raise RequestError(
                 Reason.INVALID_ARGUMENT,
-                f"attach.attachment_id is {order.attachment_id}, which another attachment of the stream has",
+                f"attach.attachment_id is {order.attachment_id}, which is already in use on this stream",
                 field="attach.attachment_id",
             )
         refused = self._refused(stream, order)
@@ -320,7 +323,8 @@ class DeliveryHub:
             return Closed(
                 attachment_id,
                 Reason.SESSION_SUPERSEDED,
-                "the epoch is not that of the device's session, which ended or was taken over; open another",
+                "the epoch does not match the device's session, which ended or was taken over; open a new "
+                "session",
             )
         if device not in self._by_device and not self.share.has_room(stream.connection):
             message = self.share.refusal(stream.connection, "attached devices")
@@ -374,14 +378,14 @@ class DeliveryHub:
 
     def _close_stream(self, stream: DeliveryStream) -> None:
         self._end_stream(
-            stream, Reason.SESSION_CLOSED, "the stream of the receiver ended without a detach", failed=True
+            stream, Reason.SESSION_CLOSED, "the receiver's stream ended without a detach", failed=True
         )
         self._streams.pop(stream, None)
         self._stalled.pop(stream, None)
 
     def _end_if_detached(self, attachment: Attachment) -> None:
         if attachment.is_detaching and not attachment.unconfirmed:
-            self._end(attachment, None, "it was detached")
+            self._end(attachment, None, "the device was detached")
 
     # --- acknowledgements -------------------------------------------------------------------------
 

@@ -28,7 +28,7 @@ class QueueWaiters:
         """Calls `on_change` whenever the queue changed, until it is removed. Raises RequestError."""
         connection = CONNECTION.get()
         if not self.share.take(connection):
-            raise errors.overloaded(self.share.refusal(connection, "calls that wait for messages"))
+            raise errors.overloaded(self.share.refusal(connection, "calls waiting for messages"))
         self._waiters.setdefault(device, {})[on_change] = connection
 
     def remove(self, device: tuple[str, str], on_change: Callable[[], None]) -> None:

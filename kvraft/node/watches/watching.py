@@ -397,7 +397,7 @@ class WatchStream:
         if order.watch_id in self.watches:
             raise RequestError(
                 Reason.INVALID_ARGUMENT,
-                f"create.watch_id is {order.watch_id}, which another watch of this stream has",
+                f"create.watch_id is {order.watch_id}, which is already in use on this stream",
                 field="create.watch_id",
             )
         if self.has_ended:
@@ -421,7 +421,7 @@ class WatchStream:
         """Ends a watch; answered by `Canceled`, unless its end is on its way already."""
         watch = self.watches.get(watch_id)
         if watch is not None:
-            self._hub.cancel(watch, Reason.CANCELED, "the client asked for it")
+            self._hub.cancel(watch, Reason.CANCELED, "cancelled by the client")
 
     def progress(self) -> None:
         """Says of every watch how far it has come."""
@@ -495,6 +495,6 @@ class WatchStream:
 
 def _compacted(position: int, oldest_revision: int) -> str:
     return (
-        f"revision {position} is older than the history of this node, which begins with {oldest_revision}; "
-        "read the keys, and watch from the revision after the one that was read; or ask another node"
+        f"revision {position} is older than the history of this node, which starts at revision "
+        f"{oldest_revision}; read the keys and watch from the revision after that read, or try another node"
     )

@@ -37,7 +37,7 @@ def tasks(loop: asyncio.AbstractEventLoop) -> str:
     places: Counter[str] = Counter()
     for task in asyncio.all_tasks(loop):
         frames = task.get_stack(limit=1)
-        places[_place(frames[0]) if frames else "not begun"] += 1
+        places[_place(frames[0]) if frames else "not started"] += 1
     return "".join(f"{count:6} {place}\n" for place, count in places.most_common())
 
 

@@ -78,11 +78,11 @@ class OpsEndpoint:
         if answer is None:
             return Response("".join(f"{path}\n" for path in self._paths), status=404)
         if request.path.startswith("/debug/") and not _is_loopback(request.caller):
-            return Response("ask from the machine of the node\n", status=403)
+            return Response("this path is available only from the node's own host\n", status=403)
         try:
             return await answer(request)
         except TimeoutError:
-            return Response("the node's event loop does not answer\n", status=503)
+            return Response("the node's event loop is not responding\n", status=503)
 
     async def _of_node(self, read: Callable[[], T]) -> T:
         """Returns what is read in the node's loop, where nothing changes meanwhile. Raises TimeoutError."""
@@ -133,15 +133,15 @@ class OpsEndpoint:
     async def _log_level(self, request: Request) -> Response:
         level = request.query.get("level", "")
         if request.method != "PUT" or level not in get_args(LogLevel):
-            return Response(f"PUT it with ?level={'|'.join(get_args(LogLevel))}\n", status=400)
+            return Response(f"use PUT with ?level={'|'.join(get_args(LogLevel))}\n", status=400)
         set_log_level(cast(LogLevel, level))
-        return Response(f"{level} until the node is reloaded or started again\n")
+        return Response(f"{level} until the next reload or restart\n")
 
     async def _profile(self, request: Request) -> Response:
         try:
             seconds = float(request.query.get("seconds", "5"))
         except ValueError:
-            return Response("seconds is a number\n", status=400)
+            return Response("seconds must be a number\n", status=400)
         return Response(await debugging.profile(seconds))
 
 

@@ -171,7 +171,7 @@ def decode_write(contents: memoryview) -> tuple[LogWrite, Term]:
             ]
         )
     except KeyError as error:
-        raise MalformedContentsError(f"no entry is of kind {error}") from error
+        raise MalformedContentsError(f"unknown entry kind {error}") from error
     cursor.finish()
     write = LogWrite(installed_snapshot=snapshot, hard_state=hard_state, entries=entries)
     return write, Term(previous_term)
@@ -206,7 +206,7 @@ def _encode_snapshot(snapshot: InstalledSnapshot) -> bytes:
 def _standing(flags: int) -> Standing:
     standing = _STANDINGS.get(flags & _STANDING_MASK)
     if standing is None:
-        raise MalformedContentsError(f"no standing has the flags {flags:#x}")
+        raise MalformedContentsError(f"invalid standing flags {flags:#x}")
     return standing
 
 
@@ -239,7 +239,7 @@ class _Cursor:
         try:
             return Configuration.decode(self.take(length))
         except ValueError as error:
-            raise MalformedContentsError(f"no configuration: {error}") from error
+            raise MalformedContentsError(f"invalid configuration: {error}") from error
 
     def hard_state(self) -> HardState:
         term, voted_for = self.unpack(_HARD_STATE)

@@ -98,10 +98,10 @@ def read_identity(directory: Path) -> Identity | None:
 def corruption(path: Path, offset: int, what: str) -> CorruptionError:
     """`what` is wrong with the record at `offset`; and what to do about it."""
     return CorruptionError(
-        f"the log is corrupt: {path}, offset {offset}: {what}. Nothing was changed. Entries that this "
-        "node acknowledged may be lost, so it must not go on from here. The other nodes hold them: while "
-        "a majority of the cluster is up, move this node's data directory aside (do not delete it yet), run "
-        "`kvctl member reseed` for it, and start it again"
+        f"the log is corrupt: {path}, offset {offset}: {what}. Nothing was changed. The node cannot run "
+        "because acknowledged entries may be lost. To recover them from the other nodes, while a majority "
+        "is up, move this node's data directory aside (do not delete it yet), run `kvctl member reseed` "
+        "for it, and start it again"
     )
 
 
@@ -146,7 +146,7 @@ class _Reader:
             raise corruption(
                 path,
                 0,
-                f"the segment before it ends with record {self._next_sequence - 1}{self._held_text()}, so "
+                f"the previous segment ends with record {self._next_sequence - 1}{self._held_text()}, so "
                 f"records {self._next_sequence}..{sequence - 1} are missing",
             )
         data = memoryview(path.read_bytes())
@@ -158,12 +158,14 @@ class _Reader:
         header = parse_header(data, 0)
         body = None if header is None else intact_body(header, data, 0)
         if header is None or body is None:
-            raise corruption(path, 0, f"the segment's first record is broken{self._held_text()}")
+            raise corruption(path, 0, f"the segment's first record is damaged{self._held_text()}")
         if header.version > FORMAT_VERSION:
             raise self._newer_format(path, header)
         if header.kind != Kind.SEGMENT_START or header.sequence != self._next_sequence:
             raise corruption(
-                path, 0, f"record {header.sequence} of kind {header.kind} does not belong at its start"
+                path,
+                0,
+                f"record {header.sequence} of kind {header.kind} is not valid at the start of this segment",
             )
         try:
             start = self._decoders.start(body[: header.length_bytes])
@@ -171,14 +173,14 @@ class _Reader:
             raise corruption(path, 0, f"its first record has unreadable contents: {error}") from error
         if start.segment_bytes != len(data):
             raise corruption(
-                path, 0, f"the file has {len(data)} bytes and was made with {start.segment_bytes}"
+                path, 0, f"the file has {len(data)} bytes but was created with {start.segment_bytes}"
             )
         if self._held is None:
             self._held = HeldLog(start)
         elif start != self._held.start_of_next_segment(start.segment_bytes, self._chain):
-            raise corruption(path, 0, f"it does not follow the segment before it{self._held_text()}")
+            raise corruption(path, 0, f"the segment does not follow the previous one{self._held_text()}")
         if not is_chained(header, data, 0, start.previous_chain):
-            raise corruption(path, 0, "the chain of its first record does not match")
+            raise corruption(path, 0, "the chain hash of the first record does not match")
         self._held.segments.append(Segment(path, len(data)))
         self._advance(header, 0)
 
@@ -200,7 +202,7 @@ class _Reader:
                 raise corruption(
                     path,
                     offset,
-                    f"record {header.sequence} of kind {header.kind} is whole, but is not record "
+                    f"record {header.sequence} of kind {header.kind} is intact, but is not record "
                     f"{self._next_sequence} of this log{self._held_text()}",
                 )
             try:
@@ -227,7 +229,7 @@ class _Reader:
                 and self._held.term(before) != previous_term
             ):
                 raise MalformedContentsError(
-                    f"entry {before} is of term {self._held.term(before)}, not {previous_term}"
+                    f"entry {before} has term {self._held.term(before)}, not {previous_term}"
                 )
         self._held.apply(write, previous_term, offset)
 
@@ -237,7 +239,7 @@ class _Reader:
         used = _used_bytes(data, offset)
         if used == offset:
             return 0
-        broken = f"record {self._next_sequence} is broken{self._held_text()}"
+        broken = f"record {self._next_sequence} is damaged{self._held_text()}"
         if not is_last:
             raise corruption(path, offset, f"{broken}, and later segments follow")
         header = parse_header(data, offset, self._seed)
@@ -267,8 +269,8 @@ class _Reader:
 
     def _newer_format(self, path: Path, header: Header) -> StorageError:
         return StorageError(
-            f"{path}: record {header.sequence} is of format {header.version}, and this program knows formats "
-            f"up to {FORMAT_VERSION}: start the version of kvraft that wrote it, or a newer one"
+            f"{path}: record {header.sequence} has format {header.version}, but this version supports "
+            f"formats up to {FORMAT_VERSION}: start the version of kvraft that wrote it, or a newer one"
         )
 
 

@@ -137,7 +137,7 @@ class SegmentedLog:
         with _storage_errors("create a log", directory):
             create_directory(directory)
             if segment_paths(directory):
-                raise DataDirectoryError(f"{directory} holds a log already; a new one was not created")
+                raise DataDirectoryError(f"{directory} already holds a log; a new one was not created")
             fill_with_zeros(directory / NEXT_NAME, size_bytes)
             _begin_segment(directory, 1, record, size_bytes)
         return cls.open(directory, segment_bytes=segment_bytes)
@@ -220,13 +220,13 @@ class SegmentedLog:
         except OSError as error:
             if is_exhaustion(error):
                 raise ExhaustedError(
-                    f"the log in {self._directory} cannot be written: {error}. It is tried again until "
-                    "there is room"
+                    f"the log in {self._directory} cannot be written: {error}. The write is retried until "
+                    "space is available"
                 ) from error
             self._failure = (
-                f"a write of the log in {self._directory} failed: {error}. What reached the disk is unknown, "
-                "so nothing is written any more until a restart reads it back: check disk and file "
-                "system, then start the node again"
+                f"a write to the log in {self._directory} failed: {error}. The contents on disk are "
+                "unknown, so writes are disabled until a restart: check the disk and file system, then "
+                "start the node again"
             )
             raise StorageError(self._failure) from error
         self._is_fresh = False
@@ -342,7 +342,7 @@ class SegmentedLog:
         record = memoryview(data)
         body = None if header is None else intact_body(header, record, 0)
         if header is None or body is None or header.kind != Kind.WRITE:
-            raise corruption(segment.path, offset, f"the record that holds entry {first} is broken")
+            raise corruption(segment.path, offset, f"the record that holds entry {first} is damaged")
         try:
             write, _ = self._decoders.write(body[: header.length_bytes])
         except MalformedContentsError as error:

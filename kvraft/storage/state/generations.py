@@ -136,8 +136,8 @@ class StateReceiver:
         with self._lock:
             if self._digest & MASK != digest:
                 raise ValueError(
-                    f"the rows received have digest {self._digest & MASK:016x}, "
-                    f"the sender's state {digest:016x}"
+                    f"the received rows have digest {self._digest & MASK:016x}, but the sender's state has "
+                    f"{digest:016x}"
                 )
             self._commit()
             applied = Applied(
@@ -189,8 +189,8 @@ def _create_first(directory: Path, configuration: Configuration) -> None:
 def _open(path: Path, *, read_only: bool = False) -> LayeredState:
     if not path.exists():
         raise DataDirectoryError(
-            f"the log names {path} as the state, but it is not there; move the data directory aside, "
-            "run `kvctl member reseed` for this node, and start it again"
+            f"the state {path} referenced by the log is missing; move the data directory aside, run `kvctl "
+            "member reseed` for this node, and start it again"
         )
     with _errors_of(path):
         return LayeredState(LmdbEngine.open(path, read_only=read_only), configuration=NOBODY)
@@ -209,6 +209,4 @@ def _errors_of(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise storage_error(
-            error, f"{path}: {error}; check the disk before this node is started again"
-        ) from error
+        raise storage_error(error, f"{path}: {error}; check the disk before restarting this node") from error

@@ -81,7 +81,7 @@ _DATA_FILE = "data.mdb"
 _LOCK_FILE = "lock.mdb"
 _BLOCK_ENTRY = struct.Struct(">IQI8s")
 """File, offset and size of a block, and its checksum; its label follows."""
-_CHECK_OWNER = "see that it belongs to this user and that nothing else in this process has it open"
+_CHECK_OWNER = "check that this user owns it and that it is not already open in this process"
 
 
 class LmdbEngine:
@@ -126,7 +126,7 @@ class LmdbEngine:
         # Damage, here and below, must not pass for something new and empty.
         file = path / _DATA_FILE
         if not file.exists() or not file.stat().st_size:
-            raise CorruptionError(f"{file} is empty or gone; {RESEED}")
+            raise CorruptionError(f"{file} is empty or missing; {RESEED}")
         if not read_only:
             return cls._open(path, is_new=False)
         with errors_of(file, _CHECK_OWNER):
@@ -210,7 +210,7 @@ class LmdbEngine:
     def _check_alive(self) -> None:
         if self._is_dead:
             raise StorageError(
-                f"{self._file}: a write failed before, and what reached the disk is unknown; {CHECK_DISK}"
+                f"{self._file}: an earlier write failed, so the contents on disk are unknown; {CHECK_DISK}"
             )
 
     @contextlib.contextmanager
@@ -357,8 +357,8 @@ class LmdbReader:
                 contents = self._block_files.read(place)
                 if row_checksum(each, contents) != checksum:
                     raise CorruptionError(
-                        f"{self._block_files.path(place)}, offset {place.offset}: these {place.size_bytes} "
-                        f"bytes of history are not what was written; {RESEED}"
+                        f"{self._block_files.path(place)}, offset {place.offset}: checksum mismatch in "
+                        f"{place.size_bytes} bytes of history; {RESEED}"
                     )
                 yield contents
 
@@ -370,7 +370,7 @@ class LmdbReader:
 def _checked(file: Path, key: bytes, stored: bytes) -> bytes:
     value = stored[:-CHECKSUM_BYTES]
     if not stored.endswith(row_checksum(key, value)):
-        raise CorruptionError(f"{file}: the value of key {key[:32].hex()} is not what was written; {RESEED}")
+        raise CorruptionError(f"{file}: checksum mismatch in the value of key {key[:32].hex()}; {RESEED}")
     return value
 
 
@@ -413,6 +413,6 @@ def fill_end(file: Path, environment: lmdb.Environment) -> None:
     as well.)"""
     used = _used_bytes(environment)
     if used > MAP_BYTES:
-        raise CorruptionError(f"{file} says that it has {used} bytes; {RESEED}")
+        raise CorruptionError(f"{file} reports an invalid size of {used} bytes; {RESEED}")
     if file.stat().st_size < used:
         os.truncate(file, used)

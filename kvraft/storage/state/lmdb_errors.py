@@ -36,8 +36,8 @@ _DAMAGE = (
     lmdb.PageNotFoundError,
     lmdb.VersionMismatchError,
 )
-CHECK_DISK = "check the disk before this node is started again"
-_MAKE_ROOM = "it is tried again until there is room: free disk space, or delete keys"
+CHECK_DISK = "check the disk before restarting this node"
+_MAKE_ROOM = "the write is retried until space is available: free disk space, or delete keys"
 _OUT_OF = (lmdb.DiskError, lmdb.MapFullError, lmdb.TxnFullError, lmdb.ReadersFullError, lmdb.MemoryError)
 
 

@@ -28,7 +28,7 @@ def decode_record(file: Path, stored: bytes, what: str) -> dict[str, Any]:
     """Returns the fields of the record of `what` in a file. Raises CorruptionError."""
     record, checksum = stored[:-CHECKSUM_BYTES], stored[-CHECKSUM_BYTES:]
     if xxh3_64_digest(record) != checksum:
-        raise CorruptionError(f"{file}: the record of the {what} is damaged or gone; {RESEED}")
+        raise CorruptionError(f"{file}: the record of the {what} is damaged or missing; {RESEED}")
     fields: dict[str, Any] = json.loads(record)
     return fields
 
@@ -53,7 +53,7 @@ def decode_applied(file: Path, stored: bytes) -> tuple[Applied, Cleaned | None]:
     fields = decode_record(file, stored, "applied index")
     if fields["format"] != FORMAT_VERSION:
         raise DataDirectoryError(
-            f"{file} is of format {fields['format']}, and this program knows {FORMAT_VERSION}: "
+            f"{file} has format {fields['format']}, but this version supports format {FORMAT_VERSION}: "
             "start the version of kvraft that wrote it, or a newer one"
         )
     applied = Applied(

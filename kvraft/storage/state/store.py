@@ -158,7 +158,8 @@ class LayeredState:
         self.flush_done()
         if self._flush is not None:
             raise StorageError(
-                f"the flush up to index {self._flush.applied.index} was not written: it failed or is not over"
+                f"the flush up to index {self._flush.applied.index} was not written: it failed or is still "
+                "running"
             )
         assert self._digest == self._applied.digest, "an entry is only half applied"
         is_flushed = self._applied.index == self._flushed.index
@@ -270,7 +271,7 @@ class LayeredState:
         if digest & MASK != self._flushed.digest:
             raise CorruptionError(
                 f"the digest of {rows} rows is {digest & MASK:016x}, not {self._flushed.digest:016x} as "
-                f"recorded at index {self._flushed.index}: rows were lost, added or exchanged"
+                f"recorded at index {self._flushed.index}: rows were lost, added or replaced"
             )
         return rows
 

@@ -1,0 +1,33 @@
+"""The configuration reference and the help that it is generated from."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from kvraft.commands.main import main
+from kvraft.config.flags import TOPICS
+from kvraft.config.settings import flag
+from kvraft.config.values import KEYS
+from tests.docs import configuration_page
+
+
+def test_the_page_is_up_to_date() -> None:
+    assert configuration_page.PATH.read_text() == configuration_page.page(), "run `make docs`"
+
+
+def test_every_setting_belongs_to_one_topic() -> None:
+    assert sorted(key for keys in TOPICS.values() for key in keys) == sorted(KEYS)
+
+
+def test_serve_help_lists_each_flag_under_its_topic() -> None:
+    text = CliRunner().invoke(main, ["serve", "--help"]).output
+    for topic, keys in TOPICS.items():
+        lines = text.split(f"\n{topic}:\n")[1].split("\n\n")[0].splitlines()
+        assert [line.split()[0] for line in lines if line.startswith("  --")] == list(map(flag, keys))
+
+
+@pytest.mark.parametrize("group", [[], ["certs"], ["config"]])
+def test_no_command_summary_is_truncated(group: list[str]) -> None:
+    text = CliRunner().invoke(main, [*group, "--help"], terminal_width=78).output
+    assert "..." not in text.split("Commands:")[1]
