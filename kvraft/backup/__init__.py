@@ -1,12 +1,14 @@
-"""What the file of a backup is. Whoever writes, checks or restores one looks here.
+"""The backup file format, and the management of scheduled backups.
 
-    parts      a manifest, rows and a summary: whether they are whole, and what they say
-    frames     the same as bytes: packed, chained, and encrypted if there is a key
-    errors     why a file is refused
-    retention  which backups are kept that are made again and again
-    shelf      the directory in which those lie
-    erasures   the list beside them of who was erased, whom they still have
-    schedule   how nodes agree on who makes them, and when
+A backup consists of the parts that `ClusterService.Backup` streams: a manifest, rows and a summary.
 
-The parts are those of `ClusterService.Backup`, in which a node sends its state.
+Modules:
+
+    parts      reads and validates the parts
+    frames     compression, hash chaining and optional encryption
+    errors     the error for an unusable backup
+    retention  the retention policy
+    shelf      the backup directory
+    erasures   the list of erased users whose data the backups still contain
+    schedule   coordination of scheduled backups between nodes
 """

@@ -1,9 +1,11 @@
-"""What is done with data directories while no node runs: when a majority is lost, or everything.
+"""Offline tools for recovery from quorum loss or the loss of all nodes.
 
-inspection    what lies in a data directory, and which of several has the most
-new_cluster   a cluster of one node out of a survivor
-numbering     the first revision of a restored or recovered cluster
-restoring     a cluster out of a backup
-terminal      what `kvraft inspect`, `recover` and `restore` say
-commands      their arguments
+Modules:
+
+    inspection   reads data directories and selects the most up-to-date one
+    new_cluster  creates a single-node cluster from a surviving node
+    numbering    the first revision of a restored or recovered cluster
+    restoring    creates a cluster from a backup
+    terminal     the output of `kvraft inspect`, `recover` and `restore`
+    commands     their arguments and help
 """

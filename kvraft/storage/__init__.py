@@ -1,50 +1,55 @@
-"""The disk: what a node must never forget, in two parts that fail differently.
+"""Durable storage: the Raft log and the state.
 
-The *log* (`log`) is the durability. It holds term and vote, every entry that may still be needed, and
-which received snapshot became the state. Nothing that depends on a write leaves the node before that
-write is on disk. The *state* (`state`) is what the entries amount to: rows in a table in memory over
-LMDB, written every couple of seconds with the index they stand for. It may lag behind; the log makes up
-for it. `interfaces` says what the rest of the node may ask of either. `errors` tells apart what can go
-wrong. All of it is plain synchronous code; the node gives it threads, and reads in `chunks`.
+The log provides durability. It holds the term, the vote, the retained entries and the identity of the
+installed snapshot. No message that depends on a write is sent before that write is durable. The state is the
+result of applying the entries: a memory table over LMDB, flushed every 2 s by default together with its
+applied index. Log replay restores unflushed changes. All code is synchronous; the node supplies threads.
 
-What lies where
+Modules:
 
-    <data directory>/                private: directories 0700, files 0600
-        LOCK                         flock'ed by the one process that uses it; holds its pid
-        FORMAT                       version of the whole; a newer one is refused
+    interfaces      the storage API used by the node
+    log             the Raft log
+    state           the state store
+    data_directory  directory layout, lock and format check
+    direct_file     writes that bypass the page cache
+    chunks          chunked reads
+    errors          storage error types
+
+Layout:
+
+    <data directory>/                directories 0700, files 0600
+        LOCK                         locked with flock; contains the owner's PID
+        FORMAT                       data format version; a newer one is rejected
         log/
-            0000000000000001.log     segments of 64 MiB, zero-filled beforehand; the name is the
-            000000000000a3f1.log     sequence number of its first record in hexadecimal
-            spare.tmp, next.tmp      files being made ready; deleted when the log is opened
-        state/00000001/              one directory per generation: a received snapshot is a new one
-            data.mdb                 LMDB: the rows
-            history/00000001.blocks  what changed, for watches; goes file by file
+            0000000000000001.log     zero-filled segments, 64 MiB by default, each named after
+            000000000000a3f1.log     the hexadecimal sequence number of its first record
+            spare.tmp, next.tmp      segments in preparation; deleted when the log is opened
+        state/00000001/              one directory per generation; a received snapshot starts a new one
+            data.mdb                 the rows, in LMDB
+            history/00000001.blocks  watch history, deleted one file at a time
 
-How a write reaches the disk
+Write path:
 
-1. What several turns of the loop owe the disk becomes one `LogWrite`: perhaps an installed snapshot,
-   perhaps term and vote, and entries, in this order.
-2. It becomes one record (`log.contents`, `log.record`): header, contents, checksums, and a chain, a hash
-   over the record before and this one.
-3. One synchronous pwrite at the end of the active segment, past the page cache (`direct_file`). The
-   file's blocks have been written before, as zeros, so no metadata follows. The next write starts only
-   afterwards; hence a valid record proves that every earlier one was durable.
-4. A segment that is full is followed by a spare, made ready in the background. Its first record repeats
-   identity, term and vote, installed snapshot and last entry, so that older segments can be dropped
-   when the state is durable beyond them; they are filled with zeros again and reused.
+1. The writes of several turns merge into one `LogWrite`: an optional installed snapshot, an optional term and
+   vote, and entries, in that order.
+2. It is encoded as one record (`log.contents`, `log.record`) with a header, checksums and a hash that chains
+   it to the previous record.
+3. One synchronous pwrite appends it to the active segment. The blocks are already zero-filled, so no metadata
+   update is needed. Writes never overlap, so a valid record implies that all earlier ones were durable.
+4. A full segment is followed by a spare prepared in the background. Its first record repeats the identity,
+   term, vote, installed snapshot and last entry, so older segments can be zeroed and reused once the state is
+   durable beyond them.
 
-What recovery does
+Recovery:
 
 1. `data_directory` takes the lock and checks the format.
-2. `log.recovery` reads all segments in order and checks every byte against checksum, sequence number and
-   chain. A record that a power cut left unfinished at the very end was promised to nobody: it is cut
-   off and reported. Anything else that is not as it was written is corruption: the node refuses to
-   start, changes nothing, and says where and how to reseed it from the other nodes. A later write of an
-   index overrides an earlier one, as it did when it was written.
-3. The state of the generation that the log names is opened, and the log is replayed from the index it
-   was flushed at.
+2. `log.recovery` verifies the checksums, sequence numbers and chain of all segments. An incomplete final
+   record was never acknowledged, so it is truncated and reported. Any other mismatch is corruption: the node
+   changes nothing, reports the location and how to reseed it, and exits. A later write of an index overrides
+   an earlier one.
+3. The state generation named in the log is opened, and the log is replayed from its flushed index.
 
-What is fatal: any error while a record is written or synced, since what then is on disk is unknown and
-a second fsync may lie; the log takes no more writes. A full disk while a spare is made ready is not: it is
-tried again, and a node refuses growth long before (`DataDirectory.free_bytes`).
+An I/O error while writing or syncing a record is fatal, because the disk contents are unknown and a second
+fsync may falsely succeed. A write that fails for lack of space is retried, and the node rejects state growth
+well before that (`DataDirectory.free_bytes`).
 """

@@ -1,12 +1,14 @@
-"""Encrypted links: between callers and nodes, and among nodes.
+"""TLS and mTLS for client and peer connections.
 
-    files         the PEM files of one side of a link: checked, read, and read again when they change
-    credentials   what gRPC makes of them, for a port and for who connects
-    validation    checks that predict whether handshakes with a certificate will succeed
-    renewal       looks at them while they are in use
-    peer_names    whether a peer's certificate is that of the member it speaks for
-    authority     certificates for development and small installations
-    description   what a certificate says, and how long it lives
+Without TLS settings, connections are plaintext and a node listens only on loopback, unless `insecure` is set.
 
-Without a single setting everything is plaintext, and a node then listens on this machine only.
+Modules:
+
+    files        loads, checks and reloads PEM files
+    credentials  gRPC server and channel credentials
+    validation   checks that predict whether handshakes with a certificate will succeed
+    renewal      polls the files for changes
+    peer_names   matches a peer's certificate to its member
+    authority    a CA for development and small installations
+    description  the output of `kvraft certs show`
 """

@@ -63,7 +63,7 @@ def test_all_that_was_acknowledged_comes_back_and_nobody_goes_on_from_what_never
 
             new, text = await restore(saved, old, tmp_path / "new", encryption, f"--erasures={erasures}")
             assert "Users erased again: 1" in text
-            assert "Tokens ended: 1" in text
+            assert "Tokens revoked: 1" in text
             async with new:
                 found = {
                     kv.key: kv.value async for kv in client.kv.stream_range(KeyRange.prefix(b"chat/load/"))

@@ -190,7 +190,7 @@ async def go_on_without_room(cluster: Cluster, client: Client, victim: int) -> N
             with contextlib.suppress(ResourceExhausted):  # until the history is trimmed
                 await client.kv.put(key, VALUE)
                 keys.append(key)
-        return "no room for a snapshot" in cluster.log(victim) or has_ended()
+        return "not enough disk space for a snapshot" in cluster.log(victim) or has_ended()
 
     with taken(cluster.data_directory(victim)):
         await eventually(is_asked, "the log no longer reaches back to the follower's end")

@@ -68,7 +68,7 @@ def test_certificates_are_asked_for_and_renewed_under_load(cluster: LocalCluster
 
             first = shown(gateway)
             (own / "server.pem").write_text("half of one")
-            while "certificate refused" not in log.read_text():
+            while "certificate rejected" not in log.read_text():
                 await work()
             assert shown(gateway) == first
             for _ in range(2):

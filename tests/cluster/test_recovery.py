@@ -240,7 +240,7 @@ def test_a_torn_last_write_is_cut_off_and_reported(tmp_path: Path) -> None:
                 file.write(b"\x01" * 40)  # the beginning of a record that never came to its end
             cluster.start(victim)
             await cluster.assert_equal_states()
-            await cluster.said(victim, "unfinished last write")
+            await cluster.said(victim, "truncated an incomplete write")
 
     asyncio.run(story())
 

@@ -26,7 +26,7 @@ def test_a_lost_majority_is_survived_by_a_new_cluster(tmp_path: Path) -> None:
             cluster.data_directory(1).rename(tmp_path / "lost")
 
             text = await run("kvraft", "inspect", cluster.data_directory(2), cluster.data_directory(3))
-            assert "a majority can be read" in text
+            assert "a majority is readable" in text
             await run("kvraft", "recover", cluster.data_directory(2), "--unsafe-new-cluster", "--yes", WORDS)
 
             cluster.start(2)

@@ -46,7 +46,7 @@ def test_one_node_makes_them_whoever_dies_and_they_can_be_restored(tmp_path: Pat
             await client.kv.put(b"key", b"value")
             for user_id in ("ann", "eve"):
                 await client.sessions.register_device(user_id, "phone")
-            await says("backup_command cp ended with exit code 1")  # there is no such directory
+            await says("backup_command cp failed with exit code 1")  # there is no such directory
             moved.mkdir()
             await says("backup loaded")
             await _more(folder, 1)

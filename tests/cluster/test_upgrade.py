@@ -45,7 +45,7 @@ async def assert_no_way_back(cluster: Cluster, node_id: int) -> None:
     cluster.programs[node_id] = ["version.py", "1"]
     cluster.start(node_id)
     assert await cluster.ended(node_id) == exit_codes.FEATURE_LEVEL
-    assert "start this node with the version that the others run, kvraft 0.2.0" in cluster.log(node_id)
+    assert "start this node with the version that the other members run, kvraft 0.2.0" in cluster.log(node_id)
     cluster.programs[node_id] = ["version.py", "2"]
     cluster.start(node_id)
     assert await reason_of_compare_and_set(cluster, node_id) == ""

@@ -155,7 +155,7 @@ def test_dev_refuses_the_data_of_another_number_of_nodes(tmp_path: Path) -> None
     (base_port,) = free_ports(1)
     result = invoke("dev", "--nodes", "5", "--data-dir", str(tmp_path), "--base-port", str(base_port))
     assert result.exit_code == exit_codes.DATA_DIRECTORY_REFUSED
-    assert "holds a cluster of 3 nodes, and 5 were asked for" in result.stderr
+    assert "holds a cluster of 3 nodes, not 5" in result.stderr
     assert [each.name for each in tmp_path.iterdir()] == ["node1"]
 
 
@@ -172,7 +172,7 @@ def run_python(*words: str, **env: str) -> subprocess.CompletedProcess[str]:
 def test_a_python_without_assertions_is_refused() -> None:
     result = run_python("-O")
     assert result.returncode == exit_codes.USAGE
-    assert "Python runs with -O" in result.stderr
+    assert "Python is running with -O" in result.stderr
 
 
 def test_a_slow_protobuf_is_refused() -> None:

@@ -1,12 +1,14 @@
-"""Deliveries: who receives messages, as the leader remembers it.
+"""Message delivery to attached devices, on the leader.
 
-Nothing of this is replicated: when another node leads, the devices attach there, and everything behind the
-last acknowledgement comes again.
+Attachments are not replicated. After a failover, devices attach to the new leader, which redelivers all
+unacknowledged messages.
 
-    delivery          which devices are attached, and what their receivers say; read this first
-    attachment        one device that receives: its place in its queue, and what it is sent next
-    delivery_stream   what one receiver's stream is due, in order, and who does not read
-    events            what a stream brings
-    acknowledgements  gathered, so that many receivers cost an entry of the log every few milliseconds
-    queue_waiters     who waits for a message without being attached, on any node
+Modules:
+
+    delivery          attached devices and their receivers' requests; start here
+    attachment        one device's queue position and next messages
+    delivery_stream   ordered output of one stream, and slow reader detection
+    events            stream event types
+    acknowledgements  batches acknowledgements into one log entry every few milliseconds
+    queue_waiters     long polling without an attachment, on any node
 """

@@ -1,5 +1,7 @@
-"""Watches: what clients of this node are told of changes, on any node.
+"""Change notifications for clients, served by any node.
 
-watching      streams of watches, what each is due and how far it has come; read this first
-watched_keys  which watches want the changes of a key
+Modules:
+
+    watching      watch streams, their pending events and progress; start here
+    watched_keys  finds the watches that match a key
 """

@@ -1,9 +1,11 @@
-"""Traces for OpenTelemetry: where the time of single calls went, on every node that had to do with them.
+"""OpenTelemetry tracing of individual calls across nodes.
 
-A call has a span on the node that serves it, below that of its caller. Below that one are those of the entry
-that holds its command: on every node, until it is on the disk and until it is applied there; on the leader,
-until each follower has it. Nothing here is imported unless a collector is named.
+The serving node records a span for the call, as a child of the caller's span. Its children follow the log
+entry that holds the command: the disk write and the apply on every node, and replication to each follower on
+the leader. This package is imported only if a collector is configured.
 
-    spans        which calls are traced, and where their spans go
-    entries      the spans of entries
+Modules:
+
+    spans    sampling and export of call spans
+    entries  spans of log entries
 """

@@ -1,12 +1,14 @@
-"""The Raft log on disk: append-only segment files, one record and one synchronous write each.
+"""The Raft log on disk: append-only segment files, with one synchronous write per record.
 
-segmented_log   the door: append, read, compact; read this first
-segment         one file, and where in it the entries are
-record          the frame around every record: checksums, chain, what a torn one looks like
-contents        what is inside the frames
-held            what the records, read in order, amount to
-recovery        reading everything back, and telling a torn tail from corruption
-spares          files made ready ahead, and files no longer needed
+Modules:
+
+    segmented_log  append, read and compact; start here
+    segment        one file and the offsets of its entries
+    record         record framing: checksums, hash chain and torn write detection
+    contents       record payloads
+    held           the log state that results from replaying the records
+    recovery       reads the log back and distinguishes a torn tail from corruption
+    spares         preallocated and retired segment files
 """
 
 from kvraft.storage.log.recovery import read_identity

@@ -1,21 +1,26 @@
-"""The state: ordered rows, in memory first and in LMDB a little later.
+"""The state store: ordered rows in memory tables over LMDB.
 
-Applied changes go into an ordered table in memory (`tables`). Every couple of seconds, or when it is
-large, the table is frozen and a background thread writes it into an `engine`, which is LMDB
-(`lmdb_engine`, `lmdb_errors`), in one transaction *together with the applied
-index it stands for*. The log is what makes writes durable, so applying costs no wait for the disk; after a
-crash the node replays the log from the index that LMDB holds. Reads look into the active table, the frozen
-ones, then LMDB; scans merge them (`store`).
+Applied changes go into a memory table. Periodically, or when it is large, the table is frozen and a
+background thread writes it to LMDB in one transaction with its applied index. The log provides durability, so
+applying never waits for the disk; after a crash the node replays the log from that index. Reads consult the
+active table, the frozen tables and then LMDB; scans merge them.
 
-LMDB at its flushed index is the snapshot: no second copy is kept. A view of one moment is the frozen
-tables and a read transaction, and may be read in chunks while the node goes on (`store`). A state that
-is received from the leader is built beside the present one (`generations`). What changed is kept for watches
-(`history`), in files beside LMDB (`block_files`). A deleted row leaves its bytes in
-free pages of the file; after an erasure the state is therefore copied into new files (`rewrite`).
+LMDB at its flushed index is the Raft snapshot; there is no second copy. A read snapshot consists of frozen
+tables and a read transaction, and can be read in chunks while writes continue.
 
-LMDB does not notice a flipped bit, so every stored value carries a checksum, and the sum of all row
-hashes is kept as a digest of the whole, which the nodes compare (`digest`); the few records beside the rows
-have one too (`meta_records`).
+LMDB does not detect bit flips, so every value has a checksum. The sum of all row hashes is the state digest,
+which the nodes compare.
+
+Modules:
+
+    store                     reads, scans, flushes and read snapshots; start here
+    tables                    memory tables
+    engine                    the storage engine interface
+    lmdb_engine, lmdb_errors  its LMDB implementation
+    meta_records              checksummed metadata
+    generations               builds a received snapshot next to the current state
+    history, block_files      watch history, in files next to LMDB
+    rewrite                   copies the state after an erasure, because free pages retain deleted bytes
 """
 
 from kvraft.storage.state.generations import (

@@ -46,7 +46,7 @@ def test_a_list_that_was_cut_off_is_mended(tmp_path: Path) -> None:
     erasures = ErasureList(file, 1)
     erasures.note(entries)
     file.write_bytes(file.read_bytes()[:-40])
-    with pytest.raises(BackupError, match=r"line 2 of .* is not whole.* Take it out"):
+    with pytest.raises(BackupError, match=r"line 2 of .* is truncated.* Remove it"):
         erased_after(file, backup(0))
     assert erasures.note([*entries, erasure("fay", 3)]) == 1
     assert erased_after(file, backup(0)) == {digest("dora"), digest("eve"), digest("fay")}
@@ -67,7 +67,7 @@ def test_two_nodes_keep_one_list(tmp_path: Path) -> None:
 def test_a_clock_that_was_ahead_erases_nobody(tmp_path: Path) -> None:
     erasures = ErasureList(tmp_path / "list", 1)
     erasures.note([erasure("dora", 1, datetime.now(UTC) + timedelta(days=1_000))])
-    with pytest.raises(BackupError, match=r"line 1 of .* has not come"):
+    with pytest.raises(BackupError, match=r"line 1 of .* has the future timestamp"):
         erased_after(erasures.path, backup(0))
 
 

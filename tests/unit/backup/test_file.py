@@ -72,12 +72,12 @@ def test_no_two_files_are_encrypted_alike() -> None:
 def test_every_cut_is_noticed() -> None:
     file = written(parts())
     for length in range(0, len(file), 61):
-        assert "cut off" in refusal(file[:length]) or length == 0
+        assert "truncated" in refusal(file[:length]) or length == 0
     whole_frames = HEAD_BYTES
     for frame in frames_of(file)[:-1]:
         whole_frames += len(frame)
-        assert "cut off" in refusal(file[:whole_frames])
-    assert "no backup" in refusal(b"")
+        assert "truncated" in refusal(file[:whole_frames])
+    assert "not a backup" in refusal(b"")
 
 
 def test_every_flipped_byte_is_noticed() -> None:
@@ -97,16 +97,16 @@ def test_frames_that_are_exchanged_left_out_or_of_another_file_are_noticed() -> 
 
 def test_the_key_must_be_the_right_one() -> None:
     file = written(parts(), KEY)
-    assert "give the file of its key" in refusal(file)
+    assert "specify its key file" in refusal(file)
     assert "another key" in refusal(file, KEY[::-1])
     assert "the key has 5 bytes" in refusal(file, b"short")
-    assert "anybody may have made it" in refusal(written(parts()), KEY)
-    assert refusal(file[:-40], KEY) == "the backup was cut off"
+    assert "cannot authenticate it" in refusal(written(parts()), KEY)
+    assert refusal(file[:-40], KEY) == "the backup is truncated"
 
 
 def test_what_is_no_backup_is_refused() -> None:
-    assert "no backup" in refusal(b'{"key": "a"}\n' * 10)
-    assert "another version" in refusal(b"kvraft backup 2\n" + written(parts())[16:])
+    assert "not a backup" in refusal(b'{"key": "a"}\n' * 10)
+    assert "unsupported version" in refusal(b"kvraft backup 2\n" + written(parts())[16:])
 
 
 def test_parts_must_come_to_what_the_summary_says() -> None:
@@ -116,4 +116,4 @@ def test_parts_must_come_to_what_the_summary_says() -> None:
     assert "not in order" in refusal(written(iter([*rows, summary])))
     assert "not in order" in refusal(written(iter([manifest, *rows, summary, summary])))
     assert "not in order" in refusal(written(parts(ROWS[::-1])))
-    assert "cut off" in refusal(written(iter([manifest, *rows])))
+    assert "truncated" in refusal(written(iter([manifest, *rows])))

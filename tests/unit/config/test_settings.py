@@ -160,7 +160,7 @@ def test_the_cluster_id_never_changes() -> None:
 def test_a_file_that_cannot_be_read(path: Path) -> None:
     with pytest.raises(ConfigError, match="cannot be read: No such file"):
         load(path)
-    assert "is not TOML" in refused_file(path, "node_id = ")
+    assert "invalid TOML" in refused_file(path, "node_id = ")
     path.write_bytes(b"\xff")
     with pytest.raises(ConfigError, match="line 1: invalid byte 0xff"):
         load(path)
@@ -177,7 +177,7 @@ def test_an_unknown_key_is_an_error_with_a_guess(path: Path) -> None:
     [
         (
             'flush_interval_ms = "500"',
-            "flush_interval_ms is '500'; it must be a whole number from 100 to 600,000",
+            "flush_interval_ms is '500'; it must be an integer from 100 to 600,000",
         ),
         ("flush_interval_ms = true", "flush_interval_ms is True"),
         ("flush_interval_ms = 500.0", "flush_interval_ms is 500.0"),
@@ -230,7 +230,7 @@ def test_an_error_names_its_source(path: Path) -> None:
     )
     with pytest.raises(ConfigError, match=r"^environment variable KVRAFT_NODE_ID is '0'; it must be a whole"):
         load(environment={"KVRAFT_NODE_ID": "0"}, **{k: v for k, v in FLAGS.items() if k != "node_id"})
-    assert refused(node_id="zero").startswith("--node-id is 'zero'; it must be a whole number from 1 to")
+    assert refused(node_id="zero").startswith("--node-id is 'zero'; it must be an integer from 1 to")
 
 
 @pytest.mark.parametrize(
@@ -377,7 +377,7 @@ def test_half_a_protection_is_refused(keys: list[str], problem: str, pem: str) -
 
 def test_callers_and_members_have_authorities_apart(pem: str) -> None:
     files = {key: pem for key in KEYS if "tls_" in key}
-    assert "every caller could speak as a member" in refused(**files)
+    assert "any client could impersonate a member" in refused(**files)
 
 
 def test_each_encrypted_link_may_be_reached_from_other_machines(pem: str, tmp_path: Path) -> None:
@@ -388,7 +388,7 @@ def test_each_encrypted_link_may_be_reached_from_other_machines(pem: str, tmp_pa
     peers["peer_tls_ca_file"] = str(authority)
     assert load_with(**clients, **peers).client_address == "10.0.0.1:1"
     assert refused(**clients, peer_address="10.0.0.1:2").startswith("--peer-address has 10.0.0.1:2")
-    assert "all links are encrypted" in refused(**clients, **peers, insecure="true")
+    assert "both ports use TLS" in refused(**clients, **peers, insecure="true")
 
 
 def test_a_certificate_that_is_not_there_is_named(tmp_path: Path) -> None:

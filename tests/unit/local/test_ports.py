@@ -24,7 +24,7 @@ def test_a_port_that_somebody_listens_on_is_passed_over() -> None:
 def test_after_the_last_comes_the_first() -> None:
     given = [free_ports(6) for _ in range(_BLOCK // 6 + 1)]
     assert len({port // _BLOCK for ports in given for port in ports}) == 1
-    with pytest.raises(OSError, match="no 201 free ports in a row"):
+    with pytest.raises(OSError, match="no 201 consecutive free ports"):
         free_ports(_BLOCK + 1)
 
 

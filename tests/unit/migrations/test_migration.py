@@ -256,7 +256,7 @@ def test_a_backup_goes_through_the_same_steps(node: Path, tmp_path: Path) -> Non
         rehearse(tmp_path / "backup", None, tmp_path / "scratch")
 
     rehearse_as(2)
-    with pytest.raises(BackupError, match="can be loaded"):
+    with pytest.raises(BackupError, match="violates a state invariant"):
         rehearse_as(FORMAT_VERSION)  # unconverted rows violate the invariants
     with pytest.raises(BackupError, match="an unreleased build"):
         rehearse_as(8)

@@ -75,7 +75,7 @@ def test_too_little_room_is_told_with_what_there_is_and_what_to_do(node: Asked, 
     (alarm,) = node.alarms()
     assert named([alarm]) == [("SPACE_LOW" if fullness is Fullness.LOW else "NO_SPACE", OWN)]
     assert alarm.message.startswith("node 1 has 5 MB of free disk: ")
-    assert "free disk space there" in alarm.message
+    assert "free disk space on that node" in alarm.message
 
 
 def test_an_alarm_has_the_time_when_it_began_and_ends_with_its_cause(node: Asked) -> None:
@@ -112,12 +112,12 @@ def test_the_leader_names_whose_state_differs(node: Asked) -> None:
     node.lead()
     (alarm,) = node.alarms()
     assert named([alarm]) == [("DIVERGED", THIRD)]
-    assert "no majority says which is right" in alarm.message
+    assert "no majority confirms either" in alarm.message
 
     digests.judge(OTHER, DigestAnswer(Index(5), 1), OWN, configuration)
     (alarm,) = node.alarms()
     assert named([alarm]) == [("DIVERGED", THIRD)]
-    assert "differs from a majority's at index 5" in alarm.message
+    assert "differs from the majority's at index 5" in alarm.message
 
 
 def test_a_node_whose_state_differs_says_so(node: Asked) -> None:

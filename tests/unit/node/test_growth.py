@@ -93,13 +93,13 @@ def test_where_no_majority_can_write_who_waits_is_told_so_in_time(cluster: Clust
     refused = write(cluster.leader, grows_state=False)
     assert isinstance(refused[0], RequestError)
     assert (refused[0].reason, refused[0].applied) == (Reason.NO_SPACE, "no")
-    assert "too few nodes have room" in str(refused[0])
+    assert "too few nodes have disk space" in str(refused[0])
     assert under_way == []
     cluster.run(2_500)
     (unknown,) = under_way
     assert isinstance(unknown, RequestError)
     assert (unknown.reason, unknown.applied) == (Reason.OUTCOME_UNKNOWN, "unknown")
-    assert "too few nodes have room" in str(unknown)
+    assert "too few nodes have disk space" in str(unknown)
 
 
 def test_growth_that_waits_when_a_node_is_found_full_is_refused_too(cluster: Cluster) -> None:

@@ -24,8 +24,8 @@ def test_a_node_stops_that_cannot_do_the_level_and_names_both_versions() -> None
     with pytest.raises(FeatureLevelError) as refused:
         levels.check(members(NEW, NEW, level=2), OLD)
     assert str(refused.value) == (
-        "the cluster is at feature level 2, and kvraft 0.1.0 can do only level 1: start this node with the "
-        "version that the others run, kvraft 0.2.0"
+        "the cluster is at feature level 2, but kvraft 0.1.0 supports only level 1: start this node with the "
+        "version that the other members run, kvraft 0.2.0"
     )
     levels.check(members(NEW, OLD, level=1), OLD)
     levels.check(Configuration.of([1, 2]), OLD)

@@ -46,6 +46,6 @@ def test_a_refusal_says_who_holds_what() -> None:
     share = Share(4)
     share.add("a", 2)
     assert share.refusal("a", "calls") == (
-        "this node has room for 4 calls; 2 are taken, 2 of them by this connection, which may hold as much "
-        "as it leaves to others"
+        "this node allows 4 calls; 2 are in use, 2 of them by this connection, which may use at most half "
+        "of what other connections leave free"
     )

@@ -130,4 +130,4 @@ def test_how_full_a_node_is_by_its_quota(rows: int, is_now: Fullness, was_full: 
 
 def test_a_shortage_is_told_in_numbers() -> None:
     assert room(free=100).shortage == "has 105 MB of free disk, of which 268 MB are reserved"
-    assert room(free=5_000, rows=90, quota=100).shortage == "has 94 MB of state, of a quota of 105 MB"
+    assert room(free=5_000, rows=90, quota=100).shortage == "has 94 MB of state, with a quota of 105 MB"

@@ -92,7 +92,7 @@ def test_who_was_told_of_other_members_is_refused() -> None:
     async def story() -> None:
         async with ports(2) as ((one, two), addresses):
             other = asyncio.create_task(founder(2, addresses, cluster_id=8).meet(two))
-            with pytest.raises(DataDirectoryError, match="initial_members have to be the same"):
+            with pytest.raises(DataDirectoryError, match="initial_members must be the same"):
                 await founder(1, addresses).meet(one)
             other.cancel()
             await asyncio.wait((other,))

@@ -23,7 +23,7 @@ def test_clients_get_what_the_node_itself_does_not_need() -> None:
 
 
 def test_a_limit_that_leaves_too_few_is_refused() -> None:
-    with pytest.raises(TooFewDescriptorsError, match=f"is {RESERVED}, and a node needs at least"):
+    with pytest.raises(TooFewDescriptorsError, match=f"is {RESERVED}, but a node needs at least"):
         client_connections(10_000, RESERVED)
     assert client_connections(10_000, RESERVED + 2 * CONNECTIONS_MIN + len(os.listdir("/proc/self/fd"))) > 0
 

@@ -121,7 +121,7 @@ def test_calls_that_clients_break_are_one_line_without_a_traceback(
                 logging.getLogger(name).exception(what, number)
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
     assert len(lines) in (1, 2)  # a minute may have ended meanwhile
-    assert lines[0]["event"].startswith("calls ended under their answers")
+    assert lines[0]["event"].startswith("calls ended before their responses")
     assert (lines[0]["level"], "exception" in lines[0]) == ("warning", False)
 
 

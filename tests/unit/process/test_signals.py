@@ -35,7 +35,7 @@ def test_the_second_signal_ends_at_once_and_says_so(first: str, second: str) -> 
     ended = run(STOPPING.format(first=first, second=second))
     assert ended.returncode == 128 + signal.Signals[second]
     assert ended.stdout == "asked once 1\n"
-    assert ended.stderr.startswith(f"kvraft: {second} while it was stopping: ended at once")
+    assert ended.stderr.startswith(f"kvraft: {second} during shutdown: exiting immediately")
 
 
 def test_a_signal_before_anything_was_begun_ends_in_good_order() -> None:

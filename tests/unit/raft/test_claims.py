@@ -139,7 +139,7 @@ def test_a_second_leader_of_a_term_is_refused_and_the_first_is_followed(message:
     assert (cluster[2].raft.leader_id, cluster[2].raft.role) == (1, Role.FOLLOWER)
     assert cluster[2].log_terms == []
     assert cluster.take_sent() == []
-    assert "leads term 1, which node 1 does" in cluster[2].wrong_claims[0].claim
+    assert "lead term 1, whose leader is node 1" in cluster[2].wrong_claims[0].claim
 
 
 def test_a_leader_that_hears_of_another_in_its_term_leads_on() -> None:
@@ -147,7 +147,7 @@ def test_a_leader_that_hears_of_another_in_its_term_leads_on() -> None:
     leader = become_leader(cluster)
     cluster.receive(heartbeat(1, term=1, sender=2))
     assert leader.raft.role is Role.LEADER
-    assert "leads term 1, which node 1 does" in leader.wrong_claims[0].claim
+    assert "lead term 1, whose leader is node 1" in leader.wrong_claims[0].claim
 
 
 # --- what this node knows better ----------------------------------------------------------
@@ -162,7 +162,7 @@ def test_a_leader_that_would_overwrite_what_is_committed_is_refused() -> None:
     assert cluster[2].log_terms == [1, 1, 1]
     assert cluster[2].raft.term == 1
     assert cluster.take_sent() == []
-    assert "would, as leader of term 2, overwrite entry 2" in cluster[2].wrong_claims[0].claim
+    assert "tried, as leader of term 2, to overwrite entry 2" in cluster[2].wrong_claims[0].claim
 
 
 def test_a_leader_that_counts_what_is_not_here_is_refused() -> None:
@@ -196,7 +196,7 @@ def test_an_answer_to_a_round_that_was_not_sent_confirms_no_read() -> None:
     cluster.read(1, 1)
     cluster.receive(heartbeat_response(2, term=1, round=1 << 40))
     assert leader.confirmed_reads == []
-    assert "answers round" in leader.wrong_claims[0].claim
+    assert "acknowledged heartbeat round" in leader.wrong_claims[0].claim
 
 
 # --- set aside ----------------------------------------------------------------------------
@@ -208,7 +208,7 @@ def test_a_follower_that_acknowledges_what_was_never_sent_does_not_count() -> No
     cluster.receive(accepted(2, term=1, match=9))
     assert leader.raft.role is Role.LEADER
     assert leader.raft.commit_index == 0
-    assert "holds entries up to 9" in leader.wrong_claims[0].claim
+    assert "acknowledged entries up to 9" in leader.wrong_claims[0].claim
     assert leader.progress(2).is_set_aside
     cluster.receive(accepted(3, term=1, match=1))
     assert leader.raft.commit_index == 1

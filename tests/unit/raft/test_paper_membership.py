@@ -629,14 +629,14 @@ def test_a_level_is_one_that_every_member_can_do(
 def test_an_entry_that_names_no_members_is_not_believed(data: bytes) -> None:
     cluster = Cluster(3)
     cluster.receive(append(2, Entry(Index(1), Term(1), EntryKind.CONFIGURATION, data), term=1))
-    assert "sends entry 1" in cluster[2].wrong_claims[0].claim
+    assert "sent entry 1" in cluster[2].wrong_claims[0].claim
     assert cluster[2].raft.last_log_index == 0
 
 
 def test_a_snapshot_that_names_no_voters_is_not_believed() -> None:
     cluster = Cluster(3)
     cluster.receive(install(2, 4, 1, term=1, configuration=Configuration.of([], [2])))
-    assert "nobody votes" in cluster[2].wrong_claims[0].claim
+    assert "with no voters" in cluster[2].wrong_claims[0].claim
 
 
 def test_a_snapshot_that_forgets_a_member_is_not_believed() -> None:

@@ -104,7 +104,7 @@ def test_a_state_that_kills_its_reader_is_told_as_well(tmp_path: Path) -> None:
         file.truncate(2 * 4096)
     found = inspect(path)
     assert isinstance(found, Unreadable)
-    assert "the process that read it was killed" in found.problem
+    assert "the process reading it crashed" in found.problem
     assert found.exit_code == exit_codes.CORRUPTION
 
 
@@ -123,10 +123,13 @@ def test_people_are_told_which_one_to_go_on_with(tmp_path: Path) -> None:
     one, two = make_node(tmp_path / "1", 1, last=9), make_node(tmp_path / "2", 2, last=7)
     text = CliRunner().invoke(main, ["inspect", str(one), str(two)]).stdout
     assert "9 of term 1" in text
-    assert "a majority can be read: start these nodes" in text
+    assert "a majority is readable: start these nodes" in text
     flip_log(two)
     text = CliRunner().invoke(main, ["inspect", str(one), str(two)]).stdout
-    assert f"{one} has the most: to go on without the others, `kvraft recover {one}" in text
+    assert (
+        f"{one} is the most up to date: to continue without the other nodes, run `kvraft recover {one}"
+        in text
+    )
 
 
 def test_nobody_is_told_to_recover_while_another_node_may_live(tmp_path: Path) -> None:
@@ -134,5 +137,5 @@ def test_nobody_is_told_to_recover_while_another_node_may_live(tmp_path: Path) -
     directory = DataDirectory.open(running)
     text = CliRunner().invoke(main, ["inspect", str(stopped), str(running)]).stdout
     directory.close()
-    assert f"no survivor is named, since {running} may have more: stop the node there" in text
+    assert f"no survivor selected, because {running} may have newer data: stop its node" in text
     assert "kvraft recover" not in text

@@ -72,5 +72,5 @@ def test_who_cannot_be_the_survivor_is_refused(tmp_path: Path) -> None:
     assert "in use by process" in recover(running, *words).stderr
     directory.close()
     (running / "replaced").mkdir()
-    assert "holds what was there before" in recover(running, *words).stderr
+    assert "replaced by an earlier recovery" in recover(running, *words).stderr
     assert found_in(running).identity.cluster_id == 7

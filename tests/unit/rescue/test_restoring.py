@@ -25,9 +25,9 @@ def restore(file: Path, directory: Path, *words: str) -> Result:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (written(parts())[:-1], "was cut off"),
+        (written(parts())[:-1], "is truncated"),
         (written(parts(), KEY), "is encrypted"),
-        (written(parts(data_format=FORMAT_VERSION + 1)), f"this program knows format {FORMAT_VERSION}"),
+        (written(parts(data_format=FORMAT_VERSION + 1)), f"this version supports format {FORMAT_VERSION}"),
         (written(parts(data_format=FORMAT_VERSION, level=levels.OWN.level_max + 1)), "cannot be restored"),
     ],
 )
@@ -46,7 +46,7 @@ def test_a_node_is_not_replaced(tmp_path: Path) -> None:
     file.write_bytes(written(parts(data_format=FORMAT_VERSION)))
     directory = make_node(tmp_path / "node")
     result = restore(file, directory, ACCEPTED)
-    assert (result.exit_code, "give an empty directory" in result.stderr) == (4, True)
+    assert (result.exit_code, "use an empty directory" in result.stderr) == (4, True)
 
 
 def test_nobody_lives_again_by_oversight(tmp_path: Path) -> None:

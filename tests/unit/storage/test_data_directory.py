@@ -98,7 +98,7 @@ def test_another_format_is_refused_and_left_alone(tmp_path: Path, version: int, 
     (tmp_path / "FORMAT").write_text(f"{version}\n")
     with pytest.raises(
         DataDirectoryError,
-        match=rf"of format {version}, .* format {FORMAT_VERSION}\. Nothing was changed\. .* {advice}",
+        match=rf"has format {version}, .* format {FORMAT_VERSION}\. Nothing was changed\. .* {advice}",
     ):
         DataDirectory.open(tmp_path)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["FORMAT", "LOCK"]
@@ -107,7 +107,7 @@ def test_another_format_is_refused_and_left_alone(tmp_path: Path, version: int, 
 @pytest.mark.parametrize("text", ["", "one", "-1", "1\n2", "²"])
 def test_an_unreadable_format_is_refused(tmp_path: Path, text: str) -> None:
     (tmp_path / "FORMAT").write_text(text)
-    with pytest.raises(DataDirectoryError, match="not the number of a format"):
+    with pytest.raises(DataDirectoryError, match="not a format number"):
         DataDirectory.open(tmp_path)
 
 
@@ -125,7 +125,7 @@ def test_a_node_without_its_log_is_refused(tmp_path: Path) -> None:
     directory.close()
     DataDirectory.open(tmp_path).close()
     next(directory.log_directory.iterdir()).unlink()
-    with pytest.raises(DataDirectoryError, match="holds a state and no log"):
+    with pytest.raises(DataDirectoryError, match="has a state but no log"):
         DataDirectory.open(tmp_path)
 
 
@@ -183,7 +183,9 @@ def test_files_of_another_user_are_no_fault_of_the_disk(
     next(path.glob(name)).chmod(0)
     with without_privileges(path):
         for take in (DataDirectory.open, DataDirectory.examine):
-            with pytest.raises(DataDirectoryError, match=r"Permission denied|is not for this user.*chown -R"):
+            with pytest.raises(
+                DataDirectoryError, match=r"Permission denied|and writable by this user.*chown -R"
+            ):
                 take(path)
 
 

@@ -343,7 +343,7 @@ def test_a_flipped_bit_in_the_place_of_a_block_is_noticed(
             entry = bytearray(transaction.get(key) or b"")
             entry[7] ^= 1
             transaction.put(key, bytes(entry))
-    with pytest.raises(CorruptionError, match="is not what was written"):
+    with pytest.raises(CorruptionError, match="checksum mismatch in the value"):
         on_disk()
 
 
@@ -427,7 +427,7 @@ def test_an_error_while_the_history_is_written_kills_the_engine_and_loses_nothin
         broken.setattr(os, "pwrite", failing(errno.EIO))
         with pytest.raises(StorageError, match=r"history: .*Input/output error"):
             state.flush()
-    with pytest.raises(StorageError, match="a write failed before"):
+    with pytest.raises(StorageError, match="an earlier write failed"):
         state.flush()
     state.close()
     again = on_disk()

@@ -58,7 +58,7 @@ def test_files_are_private(tmp_path: Path) -> None:
 
 def test_a_log_is_never_created_over_another(tmp_path: Path) -> None:
     create(tmp_path).close()
-    with pytest.raises(DataDirectoryError, match="holds a log already"):
+    with pytest.raises(DataDirectoryError, match="already holds a log"):
         create(tmp_path)
 
 

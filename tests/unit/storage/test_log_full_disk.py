@@ -73,7 +73,7 @@ def test_an_append_that_was_torn_comes_again_at_the_same_place(
     for turn in range(3):
         with monkeypatch.context() as full:
             full.setattr(os, "pwrite", TornWrite(kept_bytes, number))
-            with pytest.raises(ExhaustedError, match="until there is room"):
+            with pytest.raises(ExhaustedError, match="until space is available"):
                 log.append(write(3, 3, data=b"x" * 15_000))
         assert (contents(tmp_path / "torn") == before) is (kept_bytes == 0)
         assert log.entries(entry(1).index, entry(2).index, 1 << 20) == [entry(1), entry(2)]
@@ -183,7 +183,7 @@ def test_a_limit_of_file_sizes_is_waited_out(tmp_path: Path, limit_bytes: int) -
     large = write(2, 2, data=b"x" * 2 * SEGMENT_BYTES)
     with file_limit(limit_bytes):
         for _ in range(2):
-            with pytest.raises(ExhaustedError, match="until there is room"):
+            with pytest.raises(ExhaustedError, match="until space is available"):
                 log.append(large)
         assert [path.name for path in tmp_path.glob("next*")] == [], "room is kept for nothing"
     log.append(large)

@@ -122,8 +122,8 @@ WITH_SNAPSHOT = encode_write(WRITES[3], Term(1))
     ("contents", "offset", "value", "message"),
     [
         (ONE_ENTRY, 0, 4, "unknown flags 0x4"),
-        (ONE_ENTRY, 29, 9, "no entry is of kind 9"),
-        (WITH_SNAPSHOT, 40, ord("3"), "no configuration: node 7 has an id that was never given"),
+        (ONE_ENTRY, 29, 9, "unknown entry kind 9"),
+        (WITH_SNAPSHOT, 40, ord("3"), "invalid configuration: node ID 7 was never assigned"),
         (encode_start(START), 74, 0xFF, "not UTF-8"),
     ],
 )

@@ -190,14 +190,14 @@ def test_a_record_of_another_history_breaks_the_chain(tmp_path: Path) -> None:
     at = raw.index(b"entry 2") // 64 * 64 - 64
     assert raw[at : at + 4] == foreign[at : at + 4] == record.MAGIC
     path.write_bytes(replace(raw, at, foreign[at : at + 128]))
-    with pytest.raises(CorruptionError, match="is whole, but is not record 3 of this log"):
+    with pytest.raises(CorruptionError, match="is intact, but is not record 3 of this log"):
         recover(ours)
 
 
 def test_a_segment_of_another_history_breaks_the_chain(tmp_path: Path) -> None:
     ours, theirs = two_logs(tmp_path)
     segments(ours)[1].write_bytes(segments(theirs)[1].read_bytes())
-    with pytest.raises(CorruptionError, match="does not follow the segment before it"):
+    with pytest.raises(CorruptionError, match="does not follow the previous one"):
         recover(ours)
 
 
@@ -283,7 +283,7 @@ def test_the_message_says_where_and_what_to_do(tmp_path: Path) -> None:
     with pytest.raises(CorruptionError) as caught:
         recover(tmp_path)
     message = str(caught.value)
-    for part in (str(path), f"offset {start}", "record 4 is broken", "up to entry 3", "Nothing was changed"):
+    for part in (str(path), f"offset {start}", "record 4 is damaged", "up to entry 3", "Nothing was changed"):
         assert part in message
     assert path.read_bytes() == replace(raw, start + 70, b"\xff")
 

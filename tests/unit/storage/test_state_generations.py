@@ -97,9 +97,9 @@ def test_a_start_deletes_every_other_state_and_nothing_else(tmp_path: Path) -> N
 
 
 def test_a_state_that_the_log_names_must_be_there(tmp_path: Path) -> None:
-    with pytest.raises(DataDirectoryError, match=r"00000004 as the state, but it is not there; .* reseed"):
+    with pytest.raises(DataDirectoryError, match=r"00000004 referenced by the log is missing; .* reseed"):
         open_state(tmp_path, 4)
-    with pytest.raises(DataDirectoryError, match="not there"):
+    with pytest.raises(DataDirectoryError, match="is missing"):
         open_received(tmp_path, 4)
 
 
@@ -169,7 +169,7 @@ def test_rows_that_cannot_be_a_state_are_refused(
 def test_a_state_with_another_digest_is_refused(tmp_path: Path) -> None:
     receiver = receive_state(tmp_path)
     receiver.write_rows(ROWS)
-    with pytest.raises(ValueError, match="the rows received have digest"):
+    with pytest.raises(ValueError, match="the received rows have digest"):
         receiver.finish(METADATA, digest_of(ROWS) ^ 1)
     receiver.abandon()
     assert names(tmp_path) == []
@@ -184,7 +184,7 @@ def test_a_state_that_was_not_finished_is_none(tmp_path: Path, monkeypatch: pyte
     copy.mkdir()
     (copy / "data.mdb").write_bytes((tmp_path / "00000002" / "data.mdb").read_bytes())
     receiver.abandon()
-    with pytest.raises(CorruptionError, match="applied index is damaged or gone"):
+    with pytest.raises(CorruptionError, match="applied index is damaged or missing"):
         open_state(tmp_path, 9)
 
 

@@ -172,7 +172,10 @@ def test_a_flush_for_which_there_is_no_room_comes_again_and_nothing_is_lost(tmp_
     size_before = data_file(tmp_path).stat().st_size
     for _ in range(3):
         assert state.freeze()
-        with full_disk(256 << 10), pytest.raises(ExhaustedError, match=r"data\.mdb.*until there is room"):
+        with (
+            full_disk(256 << 10),
+            pytest.raises(ExhaustedError, match=r"data\.mdb.*until space is available"),
+        ):
             state.flush()
         assert data_file(tmp_path).stat().st_size == size_before, "room is kept for nothing"
         state.flush_done()
@@ -281,7 +284,7 @@ def test_an_interrupted_write_is_a_failed_write(tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
         engine.write(rows(), applied)
     for refused in (engine.reader, lambda: engine.write((), applied), lambda: engine.append(())):
-        with pytest.raises(StorageError, match="a write failed before"):
+        with pytest.raises(StorageError, match="an earlier write failed"):
             refused()
     engine.close()
     assert check(tmp_path) == (1, 1)
@@ -310,12 +313,12 @@ def test_every_flipped_byte_of_a_row_is_found_by_every_read(tmp_path: Path, raw:
         data_file(tmp_path).write_bytes(flipped(raw, offset))
         state = open_first(tmp_path)
         for reverse in (False, True):
-            with pytest.raises(CorruptionError, match=r"is not what was written; .* reseed"):
+            with pytest.raises(CorruptionError, match=r"checksum mismatch in the value .*; .* reseed"):
                 list(state.scan(b"", None, reverse=reverse))
         with pytest.raises(CorruptionError):
             state.verify()
         if offset > start:  # else there is no such key any more
-            with pytest.raises(CorruptionError, match="key 6b is not what was written"):
+            with pytest.raises(CorruptionError, match="checksum mismatch in the value of key 6b"):
                 state.get(b"k")
         assert state.get(b"a") == b"before"
         state.close()
@@ -341,7 +344,7 @@ def test_every_flipped_byte_of_the_applied_index_is_found_at_the_start(tmp_path:
     end = raw.index(b"}", start) + 1 + 8
     for offset in range(start, end):
         data_file(tmp_path).write_bytes(flipped(raw, offset))
-        with pytest.raises(CorruptionError, match=r"applied index is damaged or gone; .* reseed"):
+        with pytest.raises(CorruptionError, match=r"applied index is damaged or missing; .* reseed"):
             open_first(tmp_path)
 
 
@@ -381,7 +384,7 @@ def test_a_file_cut_short_is_damage_and_does_not_kill_the_process(tmp_path: Path
 
 def test_a_file_that_is_gone_is_damage(tmp_path: Path, raw: bytes) -> None:
     data_file(tmp_path).unlink()
-    with pytest.raises(CorruptionError, match=r"data\.mdb is empty or gone; .* reseed"):
+    with pytest.raises(CorruptionError, match=r"data\.mdb is empty or missing; .* reseed"):
         open_first(tmp_path)
 
 
@@ -406,7 +409,7 @@ def test_a_newer_format_is_refused_and_left_alone(tmp_path: Path, monkeypatch: p
         state.close()
         expected = data_file(tmp_path).read_bytes()
     for _ in range(2):
-        with pytest.raises(DataDirectoryError, match="is of format 2, and this program knows 1"):
+        with pytest.raises(DataDirectoryError, match="has format 2, but this version supports format 1"):
             open_first(tmp_path)
     assert data_file(tmp_path).read_bytes() == expected
 

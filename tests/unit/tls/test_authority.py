@@ -19,7 +19,7 @@ from kvraft.tls.peer_names import ALTERNATIVE_NAMES, is_of
 
 def test_a_second_cluster_does_not_take_over_the_authorities_of_the_first(tmp_path: Path) -> None:
     Authorities.create(tmp_path, "chat")
-    with pytest.raises(TlsError, match="has authorities already"):
+    with pytest.raises(TlsError, match="already contains CAs"):
         Authorities.create(tmp_path, "chat")
 
 
@@ -53,14 +53,14 @@ def test_what_the_command_prints_is_a_configuration(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (("client", "certs", ""), "'' is no name for a certificate"),
-        (("client", "certs", "x" * 65), "it needs 1 to 64 characters"),
-        (("client", "certs", "../x"), "without a slash"),
-        (("client", "certs", ".."), "without a slash or a dot"),
-        (("node", "certs", "--id=1", "--host="), "'' is neither a name nor an address"),
-        (("node", "certs", "--id=1", "--host=a b"), "'a b' is neither a name nor an address"),
-        (("node", "certs", "--id=1", "--host=10.0.0.1:7001"), "is neither a name nor an address"),
-        (("init", "other", "--cluster="), "a cluster has a name"),
+        (("client", "certs", ""), "'' is not a valid certificate name"),
+        (("client", "certs", "x" * 65), "it must have 1 to 64 characters"),
+        (("client", "certs", "../x"), "not contain a slash"),
+        (("client", "certs", ".."), "not contain a slash or start with a dot"),
+        (("node", "certs", "--id=1", "--host="), "'' is not a valid DNS name or IP address"),
+        (("node", "certs", "--id=1", "--host=a b"), "'a b' is not a valid DNS name or IP address"),
+        (("node", "certs", "--id=1", "--host=10.0.0.1:7001"), "is not a valid DNS name or IP address"),
+        (("init", "other", "--cluster="), "the cluster name must not be empty"),
     ],
     ids=str,
 )

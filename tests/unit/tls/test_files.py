@@ -34,7 +34,7 @@ def test_half_a_renewal_is_refused_once_and_leaves_what_was_there(authorities: A
     assert other.key_file is not None
     assert other.cert_file is not None
     other.key_file.replace(files.key_file)
-    with pytest.raises(TlsError, match="are no certificate and the key of it: KEY_VALUES_MISMATCH"):
+    with pytest.raises(TlsError, match="are not a matching certificate and key: KEY_VALUES_MISMATCH"):
         watched.renew()
     assert not watched.renew()
     assert watched.pem == before
@@ -60,13 +60,13 @@ def test_files_that_are_gone_are_named_once(authorities: Authorities) -> None:
 def test_what_is_no_certificate_is_named(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "ca.pem"
     path.write_bytes(content)
-    with pytest.raises(TlsError, match=r"ca\.pem holds no certificates of authorities"):
+    with pytest.raises(TlsError, match=r"ca\.pem contains no CA certificates"):
         WatchedFiles(TlsFiles(ca_file=path))
 
 
 def test_half_of_a_pair_is_refused(tmp_path: Path) -> None:
     for half in ({"cert_file": tmp_path / "my.pem"}, {"key_file": tmp_path / "my.pem"}):
-        with pytest.raises(TlsError, match=r"my\.pem: a certificate and its key are given together"):
+        with pytest.raises(TlsError, match=r"my\.pem: a certificate and its key must be given together"):
             TlsFiles(**half)
 
 

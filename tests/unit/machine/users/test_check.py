@@ -107,22 +107,27 @@ def queue(**fields: int) -> Callable[[MessageStore], None]:
 
 
 PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
-    ("contacts", count(contacts=9), "COUNTER_LAW", "contacts is 9, and there are 2"),
-    ("deletions", count(deleted_contacts=9), "COUNTER_LAW", "deleted_contacts is 9, and there are 1"),
-    ("blocked", count(blocked=9), "COUNTER_LAW", "blocked is 9, and there are 1"),
-    ("groups", count(groups=9), "COUNTER_LAW", "groups is 9, and there are 1"),
+    ("contacts", count(contacts=9), "COUNTER_LAW", "contacts is 9, but the actual count is 2"),
+    (
+        "deletions",
+        count(deleted_contacts=9),
+        "COUNTER_LAW",
+        "deleted_contacts is 9, but the actual count is 1",
+    ),
+    ("blocked", count(blocked=9), "COUNTER_LAW", "blocked is 9, but the actual count is 1"),
+    ("groups", count(groups=9), "COUNTER_LAW", "groups is 9, but the actual count is 1"),
     ("acked", queue(acked=9), "COUNTER_LAW", "are accounted for"),
     ("live", queue(live=9), "COUNTER_LAW", "live is 9"),
     ("live bytes", queue(live_bytes=9), "COUNTER_LAW", "live_bytes is 9"),
-    ("scheduled", queue(scheduled=9), "COUNTER_LAW", "scheduled is 9, and there are 1"),
-    ("dead letters", queue(dead_letters=9), "COUNTER_LAW", "dead_letters is 9, and there are 1"),
-    ("ack floor", queue(ack_floor=9), "COUNTER_LAW", "ack_floor is 9, and all up to 1 are gone"),
-    ("entry lost", lose_entry, "COUNTER_LAW", "and there are"),
+    ("scheduled", queue(scheduled=9), "COUNTER_LAW", "scheduled is 9, but the actual count is 1"),
+    ("dead letters", queue(dead_letters=9), "COUNTER_LAW", "dead_letters is 9, but the actual count is 1"),
+    ("ack floor", queue(ack_floor=9), "COUNTER_LAW", "ack_floor is 9, but all messages up to 1 are removed"),
+    ("entry lost", lose_entry, "COUNTER_LAW", "but the actual count is"),
     (
         "members",
         lambda store: change(store, keys.group_key("g"), group_pb2.Group, member_count=9),
         "COUNTER_LAW",
-        "member_count is 9, and there are 2",
+        "member_count is 9, but the actual count is 2",
     ),
     (
         "owner",
@@ -132,32 +137,32 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
         "COUNTER_LAW",
         "no owner",
     ),
-    ("user", forget_user, "DANGLING_REFERENCE", "it is not there"),
-    ("queue", lambda store: delete(store, QUEUE), "DANGLING_REFERENCE", "it is not there"),
-    ("group", lambda store: delete(store, keys.group_key("g")), "DANGLING_REFERENCE", "it is not there"),
+    ("user", forget_user, "DANGLING_REFERENCE", "does not exist"),
+    ("queue", lambda store: delete(store, QUEUE), "DANGLING_REFERENCE", "does not exist"),
+    ("group", lambda store: delete(store, keys.group_key("g")), "DANGLING_REFERENCE", "does not exist"),
     (
         "member",
         lambda store: delete(store, keys.member_key("g", ERIN)),
         "DANGLING_REFERENCE",
-        "which does not know it",
+        "but the group has no matching member",
     ),
     (
         "membership",
         lambda store: delete(store, keys.user_group_key(ERIN, "g")),
         "DANGLING_REFERENCE",
-        "does not know of it",
+        "has no matching membership row",
     ),
     (
         "time of joining",
         lambda store: store.state.rows.__setitem__(keys.user_group_key(ERIN, "g"), (7).to_bytes(8)),
         "DANGLING_REFERENCE",
-        "is in group 'g' since revision 7, which does not know it",
+        "joined group 'g' at revision 7, but the group has no matching member",
     ),
     (
         "lease",
         lambda store: delete(store, b"\x02\x01" + session_of_erin(store).lease_id.to_bytes(8)),
         "DANGLING_REFERENCE",
-        "which ended",
+        "which no longer exists",
     ),
     (
         "device",
@@ -174,7 +179,7 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
             for each in (body_of_erin(store), keys.body_references_key(body_of_erin(store)))
         ],
         "DANGLING_REFERENCE",
-        "it is not there",
+        "is missing, but",
     ),
     (
         "references",
@@ -182,13 +187,13 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
             keys.body_references_key(body_of_erin(store)), (9).to_bytes(4)
         ),
         "REFERENCE_COUNT",
-        "2 entries refer to it, 9 are counted",
+        "2 entries refer to it, but its reference count is 9",
     ),
     (
         "uncounted",
         lambda store: delete(store, keys.body_references_key(body_of_erin(store))),
         "REFERENCE_COUNT",
-        "not counted",
+        "no reference count",
     ),
     (
         "orphan",
@@ -199,69 +204,74 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
             ),
         ],
         "ORPHANED_BODY",
-        "1 are counted",
+        "reference count is 1",
     ),
-    ("due", lambda store: delete(store, due_of_erin(store)), "MISPLACED_INDEX", "does not say so"),
+    (
+        "due",
+        lambda store: delete(store, due_of_erin(store)),
+        "MISPLACED_INDEX",
+        "missing from the deadline index",
+    ),
     (
         "due twice",
         lambda store: store.state.rows.__setitem__(keys.due_key(7, ERIN, "phone"), b""),
         "MISPLACED_INDEX",
-        "at another time",
+        "different time in the deadline index",
     ),
     (
         "slot that is due",
         lambda store: delete(store, slot_of_erin(store)),
         "MISPLACED_INDEX",
-        "no row says that it is due",
+        "missing from the deadline index",
     ),
     (
         "slot in which nothing is due",
         lambda store: store.state.rows.__setitem__(keys.due_slot_key(7, 7), b""),
         "MISPLACED_INDEX",
-        "it is not due at 7",
+        "is indexed at 7",
     ),
-    ("due too late", queue(due_ms=1 << 50), "MISPLACED_INDEX", "something is due at"),
+    ("due too late", queue(due_ms=1 << 50), "MISPLACED_INDEX", "the next deadline is"),
     (
         "collapse key",
         lambda store: delete(store, keys.collapse_row_key(QUEUE, "position")),
         "MISPLACED_INDEX",
-        "not under its collapse key",
+        "missing from the collapse key index",
     ),
     (
         "collapse key of nothing",
         lambda store: store.state.rows.__setitem__(keys.collapse_row_key(QUEUE, "x"), (999).to_bytes(8)),
         "MISPLACED_INDEX",
-        "names message 999",
+        "the missing message 999",
     ),
     (
         "expiry",
         lambda store: delete(store, next(iter(store.state.scan(*keys.expiry_range(QUEUE))))[0]),
         "MISPLACED_INDEX",
-        "not under its expiry",
+        "missing from the expiry index",
     ),
     (
         "session of lease",
         lambda store: delete(store, keys.lease_session_key(session_of_erin(store).lease_id, ERIN, "phone")),
         "MISPLACED_INDEX",
-        "not among those of lease",
+        "not listed under lease",
     ),
     (
         "lease of session",
         lambda store: delete(store, keys.session_key(ERIN, "phone")),
         "MISPLACED_INDEX",
-        "that is not its",
+        "that does not belong to it",
     ),
     (
         "slot of lease",
         lambda store: delete(store, lease_slot_of_erin(store)),
         "MISPLACED_INDEX",
-        "and no row says so",
+        "but no index row",
     ),
     (
         "slot without sessions",
         lambda store: store.state.rows.__setitem__(keys.lease_slot_key(7, 7), b""),
         "MISPLACED_INDEX",
-        "it has no sessions in slot 7",
+        "slot 7, but has no sessions",
     ),
     (
         "contact change",
@@ -269,19 +279,19 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
             store, keys.contact_change_key(ERIN, contact_of_erin(store).mod_revision, "ada")
         ),
         "MISPLACED_INDEX",
-        "is not under revision",
+        "is not indexed under revision",
     ),
     (
         "contact",
         lambda store: delete(store, keys.contact_key(ERIN, "ada")),
         "MISPLACED_INDEX",
-        "which is not of it",
+        "does not have that revision",
     ),
     (
         "deletion",
         lambda store: delete(store, keys.contact_deletion_key(ERIN, "gone")),
         "MISPLACED_INDEX",
-        "which is not of it",
+        "does not have that revision",
     ),
     (
         "unreadable user",
@@ -311,7 +321,7 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
         "unknown row",
         lambda store: store.state.rows.__setitem__(keys.user_key(ERIN) + b"?", b""),
         "UNREADABLE_ROW",
-        "no known kind",
+        "unknown kind",
     ),
 ]
 
@@ -367,6 +377,6 @@ def test_an_empty_state_has_nothing_wrong() -> None:
 def test_a_message_beyond_the_numbers_that_were_given_is_found(store: MessageStore) -> None:
     row_key, entry = entry_with_body(store)
     store.state.rows[keys.entry_key(QUEUE, 999)] = entry.encode()
-    assert any("message 999 is there" in each.detail for each in findings(store))
+    assert any("message 999 exists" in each.detail for each in findings(store))
     assert row_key in store.state.rows
     assert message_pb2.Message.FromString(store.state.rows[body_of_erin(store)]).sender_id == "ada"

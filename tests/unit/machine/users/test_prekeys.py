@@ -139,7 +139,7 @@ def test_a_wrong_count_is_found(bob: Bob) -> None:
     while check.step(100):
         pass
     assert [finding.detail for finding in check.findings] == [
-        "one-time x25519 prekeys of device 'phone' is 2, and there are 1"
+        "one-time x25519 prekeys of device 'phone' is 2, but the actual count is 1"
     ]
 
 

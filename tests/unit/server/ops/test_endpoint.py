@@ -42,7 +42,7 @@ def test_a_node_that_hangs_is_seen_to_hang(monkeypatch: pytest.MonkeyPatch) -> N
             assert ask(port, "/debug/loglevel?level=loud", "PUT")[0] == 400
             assert ask(port, "/debug/loglevel?level=info", "PUT")[1].startswith("info until")
             ops.show(cast(Any, "a node"))
-            assert ask(port, "/metrics") == (503, "the node's event loop does not answer\n")
+            assert ask(port, "/metrics") == (503, "the node's event loop is not responding\n")
             assert ask(port, "/livez") == (503, "[-]loop\n")
             assert "test_endpoint.py" in ask(port, "/debug/stacks")[1]
             async with asyncio.timeout(30):
