@@ -18,14 +18,14 @@ class TlsError(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsFiles:
-    """Where the PEM files of one side of a link lie."""
+    """Paths of the PEM files for one side of a TLS connection."""
 
     cert_file: Path | None = None
-    """The certificate that this side shows, and those between it and its authority."""
+    """The certificate to present, followed by any intermediate certificates."""
     key_file: Path | None = None
-    """Its key, without a passphrase."""
+    """The certificate's private key, without a passphrase."""
     ca_file: Path | None = None
-    """Authorities, one of which has to have signed the certificate of the other side."""
+    """The CA certificates used to verify the other side."""
 
     def __post_init__(self) -> None:
         """Raises TlsError."""
@@ -36,7 +36,7 @@ class TlsFiles:
 
     @property
     def exports(self) -> str:
-        """The line of a shell that tells kvctl."""
+        """A shell `export` command that configures kvctl with these files."""
         files = {"CA": self.ca_file, "CERT": self.cert_file, "KEY": self.key_file}
         return "export " + " ".join(f"KVRAFT_{name}_FILE={path}" for name, path in files.items() if path)
 

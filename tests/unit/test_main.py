@@ -92,7 +92,7 @@ def test_dev_names_the_port_that_is_taken(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", port)):
         result = invoke("dev", "--data-dir", str(tmp_path / "data"), "--base-port", str(base_port))
     assert result.exit_code == exit_codes.ADDRESS_IN_USE
-    assert f"127.0.0.1:{port} cannot be listened at: Address already in use. node1 needs it" in result.stderr
+    assert f"cannot listen on 127.0.0.1:{port}: Address already in use. node1 needs it" in result.stderr
     assert not (tmp_path / "data").exists()
 
 
@@ -142,7 +142,7 @@ def test_a_port_that_is_taken_leaves_no_data_directory(tmp_path: Path) -> None:
             check=False,
         )
     assert ran.returncode == exit_codes.ADDRESS_IN_USE
-    assert f"{taken} cannot be listened at: Address already in use" in ran.stderr
+    assert f"cannot listen on {taken}: Address already in use" in ran.stderr
     assert not (tmp_path / "data").exists()
 
 

@@ -228,7 +228,9 @@ def test_an_error_names_its_source(path: Path) -> None:
     assert refused_file(path, FILE + "node_id = 0".replace("node_id", "segment_bytes")).startswith(
         ": segment_bytes"
     )
-    with pytest.raises(ConfigError, match=r"^environment variable KVRAFT_NODE_ID is '0'; it must be a whole"):
+    with pytest.raises(
+        ConfigError, match=r"^environment variable KVRAFT_NODE_ID is '0'; it must be an integer"
+    ):
         load(environment={"KVRAFT_NODE_ID": "0"}, **{k: v for k, v in FLAGS.items() if k != "node_id"})
     assert refused(node_id="zero").startswith("--node-id is 'zero'; it must be an integer from 1 to")
 
@@ -268,7 +270,7 @@ def test_segments_are_whole_pages() -> None:
 def test_an_election_takes_at_least_two_heartbeats() -> None:
     assert load_with(election_timeout_ms="300", heartbeat_interval_ms="150").heartbeat_interval_ms == 150
     assert "at least twice" in refused(election_timeout_ms="299", heartbeat_interval_ms="150")
-    assert refused(heartbeat_interval_ms="301").startswith("--heartbeat-interval-ms does not fit")
+    assert refused(heartbeat_interval_ms="301").startswith("--heartbeat-interval-ms is invalid")
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "x" * 64])
@@ -361,14 +363,14 @@ def pem(tmp_path: Path) -> str:
 @pytest.mark.parametrize(
     ("keys", "problem"),
     [
-        (["tls_cert_file"], "--tls-cert-file is set, and tls_key_file is not"),
-        (["tls_key_file"], "--tls-key-file is set, and tls_cert_file is not"),
-        (["tls_client_ca_file"], "--tls-client-ca-file is set, and tls_cert_file is not"),
+        (["tls_cert_file"], "--tls-cert-file is set, but tls_key_file is not"),
+        (["tls_key_file"], "--tls-key-file is set, but tls_cert_file is not"),
+        (["tls_client_ca_file"], "--tls-client-ca-file is set, but tls_cert_file is not"),
         (
             ["peer_tls_cert_file", "peer_tls_key_file"],
-            "--peer-tls-cert-file is set, and peer_tls_ca_file is not",
+            "--peer-tls-cert-file is set, but peer_tls_ca_file is not",
         ),
-        (["peer_tls_ca_file"], "--peer-tls-ca-file is set, and peer_tls_cert_file is not"),
+        (["peer_tls_ca_file"], "--peer-tls-ca-file is set, but peer_tls_cert_file is not"),
     ],
 )
 def test_half_a_protection_is_refused(keys: list[str], problem: str, pem: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from types import SimpleNamespace
 
 import pytest
@@ -75,7 +76,7 @@ def test_too_little_room_is_told_with_what_there_is_and_what_to_do(node: Asked, 
     (alarm,) = node.alarms()
     assert named([alarm]) == [("SPACE_LOW" if fullness is Fullness.LOW else "NO_SPACE", OWN)]
     assert alarm.message.startswith("node 1 has 5 MB of free disk: ")
-    assert "free disk space on that node" in alarm.message
+    assert re.search(r"free (the )?disk space .*on that node", alarm.message)
 
 
 def test_an_alarm_has_the_time_when_it_began_and_ends_with_its_cause(node: Asked) -> None:

@@ -387,7 +387,10 @@ KNOWN = Configuration(
         ({"sender_incarnation": 12}, "kvctl member reseed 1"),
         ({"sender_incarnation": 0}, "kvctl member reseed 1"),
         ({"target_incarnation": 21}, "kvctl member reseed 2"),
-        ({"sender_build": raft_pb2.Build(version="2", level_min=90, level_max=91)}, "can do levels 90 to 91"),
+        (
+            {"sender_build": raft_pb2.Build(version="2", level_min=90, level_max=91)},
+            "supports levels 90 to 91",
+        ),
         ({"sender_build": raft_pb2.Build(level_min=2, level_max=1)}, "invalid version"),
         ({"sender_build": raft_pb2.Build()}, "invalid version"),
         ({"sender_id": 5}, ""),

@@ -306,7 +306,9 @@ def test_a_flipped_bit_in_the_history_is_noticed(
     for place in (0, 20, 4096 + 3):
         path.write_bytes(blocks[:place] + bytes([blocks[place] ^ 1]) + blocks[place + 1 :])
         again = on_disk()
-        with pytest.raises(CorruptionError, match=r"00000001\.blocks, offset \d+: these \d+ bytes"):
+        with pytest.raises(
+            CorruptionError, match=r"00000001\.blocks, offset \d+: checksum mismatch in \d+ bytes"
+        ):
             read(again, 1)
         again.close()
     path.write_bytes(blocks)

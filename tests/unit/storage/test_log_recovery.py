@@ -160,7 +160,7 @@ def test_a_record_lost_before_others_is_corruption(tmp_path: Path) -> None:
     assert starts[-1] == start
     for first, after in itertools.pairwise(starts):
         path.write_bytes(replace(raw, first, bytes(after - first)))
-        with pytest.raises(CorruptionError, match="broken"):
+        with pytest.raises(CorruptionError, match="damaged"):
             recover(tmp_path)
 
 
