@@ -133,7 +133,7 @@ def test_where_nothing_serves_clients_it_is_said_at_once(stranger: str) -> None:
     async def run() -> None:
         async with Client(stranger, timeout_s=60.0) as client, asyncio.timeout(30.0):
             for call in (client.kv.put(b"a", b"b"), client.kv.get(b"a"), client.kv.range()):
-                with pytest.raises(Unavailable, match=f"{stranger}.*looks like a peer port") as failed:
+                with pytest.raises(Unavailable, match=f"{stranger}.*may be a peer port") as failed:
                     await call
                 assert failed.value.applied == "no"
 

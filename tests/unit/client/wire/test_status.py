@@ -234,8 +234,7 @@ def test_the_message_says_what_happened_whether_it_was_applied_and_what_to_do() 
     refused = detailed(Code.UNAVAILABLE, info("NO_LEADER"), text="this node knows no leader")
     assert str(error(refused, writes=True)) == (
         "Put at 127.0.0.1:7001 failed: this node knows no leader [NO_LEADER]. It was not applied. "
-        "The cluster cannot decide now: retry, and if it lasts check with `kvctl status` that a majority "
-        "of the nodes is up."
+        "Retry, and if the error persists check for quorum loss with `kvctl status`."
     )
     assert str(error(bare(Code.UNAVAILABLE, "Socket closed"), writes=True)) == (
         "Put at 127.0.0.1:7001 failed: Socket closed [CONNECTION_LOST]. "
