@@ -1,14 +1,14 @@
-"""A chat for browsers: rooms and direct messages. Nothing is lost when a node, a service or a browser dies.
+"""A browser chat with rooms and direct messages that survives node, service and browser failures.
 
     kvraft dev --data-dir ./data
     pip install 'fastapi[standard]'
     KVRAFT_ENDPOINTS=127.0.0.1:7001,127.0.0.1:7003,127.0.0.1:7005 uvicorn --app-dir examples/chat chat:app
 
-Then open http://127.0.0.1:8000 in two windows. The service keeps nothing itself, so run as many as you like.
+Then open http://127.0.0.1:8000 in two windows. The service is stateless and can run as several instances.
 
-A browser is a device, with a queue of its own. It acknowledges what it shows, and what it did not
-acknowledge comes again with the next connection. What it sends has an id: after a broken connection it sends
-again what was not confirmed, and the cluster knows what it has. There is no login here: a name is believed.
+Each browser is a device with its own queue. It acknowledges the messages it displays; the rest are
+redelivered when it reconnects. It also resends unconfirmed messages, which the cluster deduplicates by ID.
+This example has no authentication.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ PAGE = Path(__file__).with_name("chat.html")
 
 @asynccontextmanager
 async def connected(app: FastAPI) -> AsyncIterator[None]:
-    """Gives the service its client, one for all browsers."""
+    """Creates the client that all connections share."""
     async with Client(os.environ["KVRAFT_ENDPOINTS"]) as client:
         app.state.client = client
         yield
@@ -46,7 +46,7 @@ async def page() -> FileResponse:
 
 @app.websocket("/rooms/{room}")
 async def chat(browser: WebSocket, room: str, user: str, device: str) -> None:
-    """Serves a browser that is in a room, until it leaves."""
+    """Serves one browser in a room until it disconnects."""
     client: Client = browser.app.state.client
     await browser.accept()
     await client.sessions.register_device(user, device)
@@ -58,7 +58,7 @@ async def chat(browser: WebSocket, room: str, user: str, device: str) -> None:
             both_ways.create_task(listen(client, browser, user, room, shown))
     except* WebSocketDisconnect:
         pass
-    except* Aborted:  # another window of this browser has the queue now
+    except* Aborted:  # another window of this browser took over the session
         await browser.close(ELSEWHERE, "connected elsewhere")
 
 
@@ -72,7 +72,7 @@ async def enter(client: Client, room: str, user: str) -> None:
 async def deliver(
     client: Client, browser: WebSocket, user: str, device: str, shown: dict[int, ReceivedMessage]
 ) -> None:
-    """Hands the browser its messages, from its rooms and from others."""
+    """Forwards room and direct messages to the browser."""
     async for received in client.messages.receive(user, device):
         shown[received.seq] = received
         message = received.message
@@ -84,7 +84,7 @@ async def deliver(
 async def listen(
     client: Client, browser: WebSocket, user: str, room: str, shown: dict[int, ReceivedMessage]
 ) -> None:
-    """Does what the browser says: {"shown": seq}, or {"id": ..., "text": ...}, with `to` for one alone."""
+    """Handles browser frames: {"shown": seq}, or {"id": ..., "text": ...}, with `to` for a direct message."""
     while True:
         said = await browser.receive_json()
         if "shown" in said:

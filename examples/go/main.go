@@ -1,11 +1,9 @@
-// Ann writes to Bob, with nothing but generated code. Whatever becomes of the nodes, each message comes once,
-// in order.
+// Sends messages from Ann to Bob using only generated stubs, once and in order despite node failures.
 //
 //	go run . 127.0.0.1:7001 127.0.0.1:7003 127.0.0.1:7005
 //
-// That takes no more than to make each call again until it is answered, as all of these may be: a message has
-// an id by which the cluster knows it, and to register a device or to acknowledge messages a second time
-// changes nothing.
+// Every call is safe to retry: sends are deduplicated by message ID, and device registration and
+// acknowledgement are idempotent.
 package main
 
 import (
@@ -63,7 +61,7 @@ func write(ctx context.Context, service kvraftv1.MessageServiceClient, from, to 
 		if _, err := service.SendMessage(ctx, request); err != nil {
 			return err
 		}
-		if number%100 == 0 { // as if the answer had been lost
+		if number%100 == 0 { // simulate a retry after a lost response
 			again, err := service.SendMessage(ctx, request)
 			if err != nil {
 				return err
@@ -98,8 +96,7 @@ func read(ctx context.Context, service kvraftv1.MessageServiceClient, user, devi
 	return nil
 }
 
-// nodes make each call at one after the other until it is answered: what generated code takes for a
-// connection.
+// nodes is a gRPC connection that retries each call on successive nodes.
 type nodes struct {
 	conns []*grpc.ClientConn
 	used  atomic.Int64
@@ -139,7 +136,7 @@ func (n *nodes) NewStream(
 	return n.conns[n.used.Load()].NewStream(ctx, stream, method, options...)
 }
 
-// isAnswer tells whether an error is what the cluster says to a call, and would say again.
+// isAnswer reports whether an error is final and should not be retried.
 func isAnswer(err error) bool {
 	for _, detail := range status.Convert(err).Details() {
 		if _, ok := detail.(*errdetails.ErrorInfo); ok {

@@ -43,7 +43,7 @@
       <plugin>
         <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <!-- The last one for Maven 3.8. -->
+        <!-- The last version that supports Maven 3.8. -->
         <version>3.10.3</version>
         <configuration>
           <protocVersion>${protobuf.version}</protocVersion>
@@ -51,7 +51,7 @@
             <sourceDirectory>${project.basedir}/../../protos</sourceDirectory>
           </sourceDirectories>
           <includes>
-            <!-- As much of the contract as the story calls. -->
+            <!-- Only the protos that this example uses. -->
             <include>kvraft/v1/common.proto</include>
             <include>kvraft/v1/message.proto</include>
             <include>kvraft/v1/operation.proto</include>

@@ -1,4 +1,4 @@
-//! Generates the contract of `protos/`.
+//! Generates gRPC stubs from `protos/`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=../../protos");

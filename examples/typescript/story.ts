@@ -1,9 +1,9 @@
-// Ann writes to Bob, with nothing but generated code. Whatever becomes of the nodes, each message comes once, in order.
+// Sends messages from Ann to Bob using only generated stubs, once and in order despite node failures.
 //
 //     npm start 127.0.0.1:7001,127.0.0.1:7003,127.0.0.1:7005
 //
-// That takes no more than to make each call again until it is answered, as all of these may be: a message has an id by which the
-// cluster knows it, and to register a device or to acknowledge messages a second time changes nothing.
+// Every call is safe to retry: sends are deduplicated by message ID, and device registration and acknowledgement are
+// idempotent.
 import { setTimeout as sleep } from "node:timers/promises";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -34,7 +34,7 @@ async function write(senderId: string, userId: string): Promise<void> {
     } as const;
     await messages.sendMessage({ message });
     if (number % 100 === 0) {
-      const { duplicate } = await messages.sendMessage({ message }); // as if the answer had been lost
+      const { duplicate } = await messages.sendMessage({ message }); // simulate a retry after a lost response
       console.error("sent again: duplicate =", duplicate);
     }
   }
@@ -54,7 +54,7 @@ async function read(userId: string, deviceId: string): Promise<void> {
   }
 }
 
-/** Returns a transport that makes each call at one node after the other until it is answered. */
+/** Returns a transport that retries each call on successive nodes until one responds. */
 function oneOf(nodes: Transport[]): Transport {
   let used = 0;
   return {
@@ -74,7 +74,7 @@ function oneOf(nodes: Transport[]): Transport {
   };
 }
 
-/** Tells whether an error is what the cluster says to a call, and would say again. */
+/** Returns whether an error is final and should not be retried. */
 function isAnswer(error: unknown): boolean {
   const { code, details } = ConnectError.from(error);
   return code !== Code.Unavailable && details.some((each) => "type" in each && each.type === "google.rpc.ErrorInfo");

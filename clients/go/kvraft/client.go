@@ -1,4 +1,4 @@
-// Package kvraft is the client of a kvraft cluster.
+// Package kvraft is the Go client for kvraft.
 //
 //	client, err := kvraft.New(kvraft.Config{Endpoints: []string{"db1:7001", "db2:7001", "db3:7001"}})
 //	if err != nil {
@@ -7,16 +7,12 @@
 //	defer client.Close()
 //	written, err := client.KV.Put(ctx, &kvraftv1.PutRequest{Key: []byte("greeting"), Value: []byte("hello")})
 //
-// Every call of the contract (package kvraftv1) is there, in the fields of [Client], and the client sees to
-// it that it reaches a node:
+// The fields of [Client] expose the gRPC API (package kvraftv1). Calls are retried, with failover between
+// nodes, until their context is done. Writes carry request IDs and are applied exactly once. Concurrent calls
+// are batched automatically. An [Error] reports whether a write may have been applied.
 //
-//   - A call goes on at another node when one dies or hangs, until its context ends.
-//   - Writes are numbered and applied once, however often they have to be sent.
-//   - Calls that are made at the same time travel together: call from many goroutines, and do not batch.
-//   - An [Error] tells whether a write was applied.
-//
-// [Client.Receive] hands out the messages of a device, and [Client.Watch] the changes of keys, each once,
-// whatever becomes of the nodes. [Client.Hold] keeps a lease, and [Client.Lock] a lock.
+// [Client.Receive] and [Client.Watch] resume after failover without duplicates. [Client.Hold] keeps a lease
+// alive, and [Client.Lock] acquires a distributed lock.
 package kvraft
 
 import (
@@ -33,23 +29,23 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// Config says which cluster, and how.
+// Config holds the connection settings of a [Client].
 type Config struct {
-	// Endpoints are the addresses of the nodes, host:port or unix:/path. Give all of them: the leader is
-	// fastest.
+	// Endpoints are node addresses, as host:port or unix:/path. List all nodes, so that the client can fail over
+	// and reach the leader directly.
 	Endpoints []string
-	// Timeout is what a call may take whose context has no deadline; 5 seconds if it is 0.
+	// Timeout limits calls whose context has no deadline. The default is 5 seconds.
 	Timeout time.Duration
-	// TLS returns what the next connection is encrypted with, as [TLSFiles] does; nil: none is encrypted.
+	// TLS returns the TLS configuration for each new connection; see [TLSFiles]. Nil selects plaintext.
 	TLS func() (*tls.Config, error)
-	// Token returns the token that a call shows, as [TokenFile] does; nil: none. It goes over encrypted links
-	// only, or within the machine.
+	// Token optionally returns the bearer token for a call; see [TokenFile]. It requires TLS unless all
+	// endpoints are local.
 	Token func(context.Context) (string, error)
-	// Options are added to the client's own for each connection: grpc.WithStatsHandler, say, to trace calls.
+	// Options are additional dial options, such as grpc.WithStatsHandler for tracing.
 	Options []grpc.DialOption
 }
 
-// Client calls a cluster. It serves any number of goroutines; make one for each process.
+// Client is a client for one cluster. It is safe for concurrent use; share one per process.
 type Client struct {
 	Admin    kvraftv1.AdminServiceClient
 	Auth     kvraftv1.AuthServiceClient
@@ -67,14 +63,14 @@ type Client struct {
 	inboxes  *inboxes
 }
 
-// New returns a client. It connects with the first call.
+// New creates a client, which connects on first use.
 func New(config Config) (*Client, error) {
 	config.Endpoints = withoutBlanks(config.Endpoints)
 	if len(config.Endpoints) == 0 {
 		return nil, errors.New("kvraft: Config.Endpoints is empty")
 	}
 	if config.Token != nil && config.TLS == nil && !config.isLocal() {
-		return nil, errors.New("kvraft: a token goes over encrypted links only: set Config.TLS")
+		return nil, errors.New("kvraft: a token requires TLS: set Config.TLS")
 	}
 	if config.Timeout == 0 {
 		config.Timeout = 5 * time.Second
@@ -107,16 +103,15 @@ func withoutBlanks(endpoints []string) (found []string) {
 	return found
 }
 
-// Close ends the calls under way and disconnects. Release leases and locks before.
+// Close cancels in-flight calls and disconnects. Release leases and locks first.
 func (c *Client) Close() {
 	c.inboxes.close()
 	c.pipeline.close()
 	c.nodes.close()
 }
 
-// Invoke makes a unary call of the contract: with it and NewStream the client is a
-// [grpc.ClientConnInterface], on which its fields are built. Every error is an [Error]. Options count for
-// calls that travel by themselves.
+// Invoke performs a unary RPC and, with NewStream, implements [grpc.ClientConnInterface]. Every error is an
+// [Error]. Call options apply only to calls that are not batched.
 func (c *Client) Invoke(
 	ctx context.Context, method string, request, reply any, options ...grpc.CallOption,
 ) error {
@@ -137,7 +132,7 @@ func (c *Client) Invoke(
 	return c.nodes.invoke(ctx, method, request, reply, options...)
 }
 
-// NewStream opens a stream at the node in use. It ends with that node; Receive and Watch go on.
+// NewStream opens a stream to the current node. Unlike Receive and Watch, it does not fail over.
 func (c *Client) NewStream(
 	ctx context.Context, description *grpc.StreamDesc, method string, options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {

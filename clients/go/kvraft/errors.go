@@ -14,7 +14,7 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// Reason says why a call failed. Each is an error that errors.Is finds:
+// Reason identifies the cause of a failure. Test for one with errors.Is:
 //
 //	if errors.Is(err, kvraft.LeaseNotFound) { ... }
 type Reason string
@@ -22,35 +22,35 @@ type Reason string
 // Error returns the name of the reason.
 func (reason Reason) Error() string { return string(reason) }
 
-// LeaseLost is the reason of what a lease was needed for that has ended, or may have.
+// LeaseLost means that a required lease has or may have expired.
 const LeaseLost Reason = "LEASE_LOST"
 
-// Closed is the reason of calls to a client that was closed.
+// Closed means that the client has been closed.
 const Closed Reason = "CLOSED"
 
-// DeadlineExceeded is the reason of a call that was not answered in time, of which no node has said why.
+// DeadlineExceeded means that the call timed out and no node reported a more specific reason.
 const DeadlineExceeded Reason = "DEADLINE_EXCEEDED"
 
-// Error says why a call failed, and whether it was applied. errors.Is finds its Reason in it and, if that
-// ended the call, the context's error.
+// Error describes a failed call. errors.Is matches its Reason, and the context's error if that ended the
+// call.
 type Error struct {
-	// Reason is one of the constants of this package, or the name of a later one.
+	// Reason is one of this package's constants, or a reason added by a newer server.
 	Reason Reason
-	// MaybeApplied tells of a write whether it may have been applied, or may still be. If it is false,
-	// nothing was changed, and the write can be made again.
+	// MaybeApplied reports whether the write may have been applied, or still may be. If false, nothing changed
+	// and the write is safe to retry.
 	MaybeApplied bool
-	// Code is what gRPC says of it.
+	// Code is the gRPC status code.
 	Code codes.Code
-	// Message says what happened, and where.
+	// Message describes the failure and where it occurred.
 	Message string
-	// RetryAfter is how long the cluster wants to be left alone; 0 if it does not say.
+	// RetryAfter is the server's suggested delay before a retry, or 0 if there is none.
 	RetryAfter time.Duration
 
 	cause    error
 	isUnread bool // the node refused a stream before reading any of it
 }
 
-// Error returns the whole story.
+// Error returns the message, reason and outcome.
 func (e *Error) Error() string {
 	outcome := "nothing was applied"
 	if e.MaybeApplied {
@@ -62,10 +62,10 @@ func (e *Error) Error() string {
 // Unwrap returns the context's error, if that ended the call.
 func (e *Error) Unwrap() error { return e.cause }
 
-// Is tells whether the target is the reason.
+// Is reports whether target is this error's Reason.
 func (e *Error) Is(target error) bool { return target == e.Reason }
 
-// GRPCStatus lets status.FromError and status.Code understand it.
+// GRPCStatus supports status.FromError and status.Code.
 func (e *Error) GRPCStatus() *status.Status { return status.New(e.Code, e.Message) }
 
 // failed returns the error of a call at a node. What was sent, and of which the node says nothing, may have
@@ -126,7 +126,7 @@ func (e *Error) repeats() bool {
 // late returns the error of a call whose time is up, or that was cancelled. `last` is what went wrong before
 // it, or nil.
 func late(ctx context.Context, last *Error, maybeApplied bool) *Error {
-	found := &Error{Reason: DeadlineExceeded, Code: codes.DeadlineExceeded, Message: "no answer in time"}
+	found := &Error{Reason: DeadlineExceeded, Code: codes.DeadlineExceeded, Message: "timed out waiting for a response"}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		found.Code, found.Message = codes.Canceled, "the call was cancelled"
 	}

@@ -202,14 +202,14 @@ func (i *inbox) end(err error) {
 	delete(i.all.open, i.id)
 	if i.err = err; err == nil {
 		i.err = &Error{
-			Reason: SessionClosed, Code: codes.Aborted, Message: "receiving has ended, so the message comes again",
+			Reason: SessionClosed, Code: codes.Aborted, Message: "the receiver is closed; the message will be redelivered",
 		}
 	}
 	for _, m := range i.messages {
 		if m.state == acknowledged {
 			m.end(&Error{
 				Reason: OutcomeUnknown, Code: codes.Unavailable, MaybeApplied: true,
-				Message: "receiving ended before the confirmation",
+				Message: "the receiver closed before the acknowledgement was confirmed",
 			})
 		}
 	}

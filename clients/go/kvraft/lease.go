@@ -11,9 +11,9 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// Lease is one that is held: it is renewed until it is released or lost.
+// Lease is renewed in the background until it is released or lost.
 type Lease struct {
-	// ID is what requests take as LeaseId.
+	// ID is the value for the LeaseId field of requests.
 	ID uint64
 
 	client *Client
@@ -26,8 +26,7 @@ type Lease struct {
 	err    error
 }
 
-// Hold grants a lease that lives for ttl (1 second or more) after each renewal, and renews it in the
-// background, at another node if one does not answer.
+// Hold grants a lease with the given TTL (at least 1 second) and renews it in the background, with failover.
 func (c *Client) Hold(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	sent := time.Now()
 	granted, err := c.Leases.GrantLease(ctx, &kvraftv1.GrantLeaseRequest{TtlMs: uint64(ttl.Milliseconds())})
@@ -39,11 +38,11 @@ func (c *Client) Hold(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	return lease, nil
 }
 
-// Done returns a channel that is closed when the lease is released, or has ended, or may have.
+// Done returns a channel that is closed when the lease is released or may have expired.
 func (l *Lease) Done() <-chan struct{} { return l.done }
 
-// Err returns nil while the lease is held, and LeaseLost when it has ended, or may have. It looks at the
-// clock, and is right also where Done is late because the process was paused.
+// Err returns nil while the lease is held, and LeaseLost once it may have expired. It reads the clock, so it
+// is accurate even if a process pause delays Done.
 func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -53,8 +52,8 @@ func (l *Lease) Err() error {
 	return l.err
 }
 
-// Release revokes the lease, and with it all that is attached to it. It returns LeaseLost if it was lost
-// before.
+// Release revokes the lease and deletes its keys and sessions. It returns LeaseLost if the lease was already
+// lost.
 func (l *Lease) Release(ctx context.Context) error {
 	if err := l.Err(); err != nil {
 		return err
@@ -139,7 +138,7 @@ func (l *Lease) renew(ctx context.Context, at *node) bool {
 	}
 	failure := failed(err, at.address, true)
 	if failure.Reason == LeaseNotFound {
-		l.end(leaseLost("the lease has ended"))
+		l.end(leaseLost("the lease has expired or was revoked"))
 	} else if failure.repeats() {
 		l.client.nodes.leave(at)
 	}

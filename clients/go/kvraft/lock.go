@@ -9,21 +9,20 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// Lock is one that is held, for as long as its lease.
+// Lock is a distributed lock, held for the lifetime of its lease.
 //
-// It gives no mutual exclusion by itself: a holder that was paused for longer than the lease lives goes on
-// while the next one has the lock already. Send FencingToken with whatever the lock protects, and refuse
-// there what is smaller than the greatest seen.
+// A lock alone does not guarantee mutual exclusion: a holder paused beyond the TTL may continue after another
+// acquires it. Send FencingToken to the protected resource, and reject tokens lower than the highest seen.
 type Lock struct {
 	*Lease
-	// FencingToken is greater than that of everybody who held the lock earlier.
+	// FencingToken is greater than the token of every previous holder.
 	FencingToken uint64
-	// Key exists as long as the lock is held: what a transaction compares that must not be late.
+	// Key exists while the lock is held. Compare it in a transaction to guard writes.
 	Key []byte
 }
 
-// Lock waits for its turn among all clients that want the lock of this name, which is 1 to 400 bytes without
-// a zero byte. Release unlocks it.
+// Lock waits for the named lock, in request order. The name is 1 to 400 bytes without NUL. Call Release to
+// unlock.
 func (c *Client) Lock(ctx context.Context, name string, ttl time.Duration) (*Lock, error) {
 	lease, err := c.Hold(ctx, ttl)
 	if err != nil {
@@ -109,7 +108,7 @@ func (l *Lock) before(ctx context.Context, prefix []byte) (key []byte, revision 
 		return nil, 0, err
 	}
 	if !isThere {
-		return nil, 0, leaseLost("the lease ended before the lock was free")
+		return nil, 0, leaseLost("the lease was lost before the lock was acquired")
 	}
 	return key, revision, nil
 }

@@ -41,7 +41,7 @@ func newPipeline(nodes *nodes) *pipeline {
 // do returns when a call is answered, or its time is up.
 func (p *pipeline) do(ctx context.Context, c *call) error {
 	if len(c.command) > commandBytesMax {
-		return &Error{Reason: MessageTooLarge, Code: codes.ResourceExhausted, Message: "a write has at most 4 MiB"}
+		return &Error{Reason: MessageTooLarge, Code: codes.ResourceExhausted, Message: "the request exceeds the limit of 4 MiB"}
 	}
 	p.begin.Do(func() { go p.run() })
 	p.mu.Lock()

@@ -16,17 +16,17 @@ const (
 	detachTimeout = 5 * time.Second
 )
 
-// Device is one whose messages are received.
+// Device selects the queue to receive from.
 type Device struct {
 	UserID, DeviceID string
-	// Epoch is that of the device's session, which somebody else keeps: a gateway has one lease for the
-	// sessions of all its users. 0: Receive opens a session, and closes it at the end.
+	// Epoch identifies an existing session, such as one held by a gateway. If 0, Receive opens and closes its
+	// own session.
 	Epoch uint64
-	// Window is how many messages may be handed out without being acknowledged, 1 to 256; 0: 100.
+	// Window is the maximum number of unacknowledged messages, from 1 to 256. The default is 100.
 	Window uint32
 }
 
-// Message is one that was handed out. It stays in the queue until it is acknowledged.
+// Message is a delivered message. It stays queued until it is acknowledged.
 type Message struct {
 	*kvraftv1.Delivery
 
@@ -46,8 +46,8 @@ const (
 	refused
 )
 
-// Ack acknowledges the message, and waits until it is deleted from the queue. If it fails with MaybeApplied
-// and was not applied, the message comes again.
+// Ack acknowledges the message and waits for confirmation. After an error with MaybeApplied, the message may
+// be redelivered.
 func (m *Message) Ack(ctx context.Context) error {
 	m.AckSoon()
 	select {
@@ -58,20 +58,20 @@ func (m *Message) Ack(ctx context.Context) error {
 	}
 }
 
-// AckSoon acknowledges the message without waiting. The end of receiving waits for it.
+// AckSoon acknowledges the message without waiting. Pending acknowledgements are flushed when Receive ends.
 func (m *Message) AckSoon() { m.inbox.settle(m, acknowledged, nil) }
 
-// Nack says that the message could not be handled: it is handed out again, at once or after a delay of at
-// most an hour. The 20th time it becomes a dead letter, with the reason, which has at most 256 bytes.
+// Nack requests redelivery after delay (at most 1 hour). On its 20th failure the message becomes a dead
+// letter with the given reason (at most 256 bytes).
 func (m *Message) Nack(delay time.Duration, reason string) {
 	m.inbox.settle(m, refused, &kvraftv1.Nack{Seq: m.Seq, Delay: durationpb.New(delay), Reason: reason})
 }
 
-// Receive hands out the messages of a device in the order of its queue, each once in one iteration, whatever
-// becomes of nodes and connections. What is not acknowledged comes again in the next one.
+// Receive yields a device's messages in order, without duplicates across failover. Unacknowledged messages
+// are redelivered by the next Receive.
 //
-// It ends with an error: the context's; SessionSuperseded and others when the device's session has ended; or
-// what goes wrong when no leader is found for so long as the client's Timeout.
+// It ends with an error when the context is done, the session ends (for example with SessionSuperseded), or
+// no leader is found within Config.Timeout.
 func (c *Client) Receive(ctx context.Context, device Device) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {
 		lease := (*Lease)(nil)

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// TLSFiles returns a Config.TLS that reads its files, in PEM, anew for each connection: the authority that
-// signs the nodes' certificates and, if certFile is not empty, the certificate that the client shows.
+// TLSFiles returns a Config.TLS that reloads the PEM files for each connection. caFile verifies the nodes.
+// certFile and keyFile are the client's credentials for mTLS, and may be empty.
 func TLSFiles(caFile, certFile, keyFile string) func() (*tls.Config, error) {
 	return func() (*tls.Config, error) {
 		authority, err := readText(caFile)
@@ -54,8 +54,7 @@ func readText(path string) ([]byte, error) {
 	return bytes.ReplaceAll(text, []byte("\uFEFF"), nil), err
 }
 
-// TokenFile returns a Config.Token that reads its file anew for each call that travels by itself, and for
-// each stream.
+// TokenFile returns a Config.Token that rereads the file for each stream and unbatched call.
 func TokenFile(path string) func(context.Context) (string, error) {
 	return func(context.Context) (string, error) {
 		token, err := readText(path)

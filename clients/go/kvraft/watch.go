@@ -16,19 +16,18 @@ const (
 	watchLeaderless = time.Second      // so long a node without a leader may take to bring something
 )
 
-// Revision is all that one revision changed of the watched keys, in the order in which it did.
+// Revision holds one revision's changes to the watched keys, in order.
 type Revision struct {
-	// Number is that of the revision. A watch that is begun anew goes on with Number + 1 as its
-	// StartRevision.
+	// Number is the revision. To resume a watch, set StartRevision to Number + 1.
 	Number uint64
 	Events []*kvraftv1.Event
 }
 
-// Watch follows the changes of a range of keys: each revision once, in order, whichever nodes it comes from.
-// Without a StartRevision it begins with the next change.
+// Watch yields each revision that changes the given keys once, in order, across failover. Without
+// StartRevision, it starts at the next change.
 //
-// It ends with an error: the context's, Compacted if no node has changes from so long ago, or what goes wrong
-// for so long as the client's Timeout.
+// It ends with an error when the context is done, no node has the required history (Compacted), or no node is
+// available within Config.Timeout.
 func (c *Client) Watch(ctx context.Context, create *kvraftv1.WatchCreate) iter.Seq2[*Revision, error] {
 	return func(yield func(*Revision, error) bool) {
 		w := watch{create: create, next: create.StartRevision, yield: yield}
@@ -136,7 +135,7 @@ func (w *watch) give(events []*kvraftv1.Event) []*kvraftv1.Event {
 func ofWatch(canceled *kvraftv1.WatchCanceled, address string) *Error {
 	message := fmt.Sprintf("%s: %s", address, canceled.Message)
 	if Reason(canceled.Reason) == Compacted {
-		message += fmt.Sprintf("; the oldest revision to watch from is %d", canceled.OldestRevision)
+		message += fmt.Sprintf("; the oldest available revision is %d", canceled.OldestRevision)
 	}
 	return told(int32(codes.Aborted), canceled.Reason, message, false)
 }

@@ -27,20 +27,22 @@ import { receive } from "./receive.js";
 import type { ReceivedMessage } from "./received_message.js";
 import { type Revision, type WatchKeys, watch } from "./watch.js";
 
-/** Which cluster, and how. */
+/** The connection settings of a {@link Client}. */
 export interface Config extends Access {
-  /** The addresses of the nodes, `host:port` or `unix:/path`. Give all of them: the leader is fastest. */
+  /**
+   * Node addresses, as `host:port` or `unix:/path`. List all nodes, so that the client can fail over and
+   * reach the leader directly.
+   */
   endpoints: readonly string[];
-  /** What a call may take that says nothing else; 5,000. */
+  /** Timeout per call in milliseconds, including retries. The default is 5,000. */
   timeoutMs?: number | undefined;
 }
 
 /**
- * Calls a kvraft cluster. Make one for each process, and close it at the end.
+ * A client for a kvraft cluster. Share one per process, and close it when done.
  *
- * Every call of the contract is there, and the client sees to it that it reaches a node: it goes on at another one when one
- * dies or hangs. Writes are numbered, and applied once however often they have to be sent. Calls that are made at the same
- * time travel together, so do not batch them yourself. What fails throws a {@link KvraftError}.
+ * Calls are retried, with failover between nodes, until the timeout. Writes carry request IDs and are applied
+ * exactly once. Concurrent calls are batched automatically. A failed call throws a {@link KvraftError}.
  */
 export class Client {
   readonly #nodes: Nodes;
@@ -83,7 +85,7 @@ export class Client {
     const wrong = endpoints.find((each) => !/^(unix:\/.+|(\[[\da-f:.]+\]|[^:/]+):\d+)$/i.test(each));
     if (wrong !== undefined) throw new TypeError(`${wrong} is not an endpoint: write host:port, or unix:/path`);
     if (access.token !== undefined && !access.tls && !endpoints.every(isLocal)) {
-      throw new TypeError("a token goes over encrypted links only: say whom you trust (tls)");
+      throw new TypeError("a token requires TLS: set the tls option");
     }
     this.#nodes = new Nodes(endpoints, access, timeoutMs);
     this.#pipeline = new Pipeline(this.#nodes);
@@ -91,8 +93,8 @@ export class Client {
   }
 
   /**
-   * Hands out the messages of a device in the order of its queue, each once in one iteration, whatever becomes of nodes and
-   * connections. What is not acknowledged comes again in the next one.
+   * Yields a device's messages in order, without duplicates across failover. Unacknowledged messages are
+   * redelivered to the next receiver.
    *
    * ```ts
    * for await (const message of client.receive({ userId: "bob", deviceId: "phone" })) {
@@ -101,41 +103,41 @@ export class Client {
    * }
    * ```
    *
-   * It throws when the device's session ends (`SESSION_SUPERSEDED` and others), when the signal is aborted, and when no
-   * leader is found for so long as a call may take.
+   * Throws when the session ends (for example with `SESSION_SUPERSEDED`), the signal is aborted, or no leader
+   * is found within the timeout.
    */
   receive(device: Device, options: { signal?: AbortSignal | undefined } = {}): AsyncGenerator<ReceivedMessage, never> {
     return receive(this, this.#inboxes, device, options.signal);
   }
 
   /**
-   * Follows the changes of a range of keys: each revision once, in order, whichever nodes it comes from.
+   * Yields each revision that changes the given keys once, in order, across failover.
    *
    * ```ts
    * for await (const { events } of client.watch({ range: { prefix: Buffer.from("users/") } })) { ... }
    * ```
    *
-   * Without a `startRevision` it begins with the next change. It throws when the signal is aborted, with `COMPACTED` if no
-   * node has changes from so long ago, and when no node can be watched for so long as a call may take.
+   * Without `startRevision`, it starts at the next change. Throws when the signal is aborted, no node has the
+   * required history (`COMPACTED`), or no node is available within the timeout.
    */
   watch(keys: WatchKeys, options: { signal?: AbortSignal | undefined } = {}): AsyncGenerator<Revision, never> {
     return watch(this.#nodes, keys, options.signal);
   }
 
-  /** Grants a lease that lives for `ttlMs` (1,000 or more) after each renewal, and renews it until it is released or lost. */
+  /** Grants a lease with a TTL of `ttlMs` (at least 1,000) and renews it until it is released or lost. */
   hold(ttlMs: number, options: Limits = {}): Promise<Lease> {
     return Lease.hold(this, this.#nodes, ttlMs, options);
   }
 
   /**
-   * Waits for its turn among all clients that want the lock of this name: 1 to 400 bytes without a zero byte. It is unlocked
-   * by its `release`.
+   * Acquires the named lock, in request order. The name is 1 to 400 bytes without NUL. Call `release` to
+   * unlock.
    */
   lock(name: string, ttlMs: number, options: { signal?: AbortSignal | undefined } = {}): Promise<Lock> {
     return Lock.take(this, name, ttlMs, options.signal);
   }
 
-  /** Ends the calls under way, and disconnects. Release leases and locks before. */
+  /** Cancels in-flight calls and disconnects. Release leases and locks first. */
   async close(): Promise<void> {
     this.#inboxes.close();
     await this.#pipeline.close();

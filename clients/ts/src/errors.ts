@@ -6,30 +6,30 @@ import type { PipelineError } from "./gen/kvraft/v1/pipeline_pb.js";
 import { ACTIONS } from "./gen/reasons.js";
 
 /**
- * Why a call failed: one of the reasons of the nodes (docs/reference/errors.md), or one of these.
+ * The cause of a failure: a server reason (docs/reference/errors.md) or one of the following.
  *
- * - `LEASE_LOST`: a lease has ended, or may have, and with it what it was needed for.
+ * - `LEASE_LOST`: a required lease has or may have expired.
  * - `CLOSED`: the client is closed.
  * - `CANCELLED`: the caller's signal was aborted.
- * - `DEADLINE_EXCEEDED`: no answer came in time, and no node has said why.
+ * - `DEADLINE_EXCEEDED`: the call timed out and no node reported a more specific reason.
  */
 export type Reason = keyof typeof ACTIONS | "LEASE_LOST" | "CLOSED" | "CANCELLED" | "DEADLINE_EXCEEDED";
 
-/** Says why a call failed, and whether it was applied. */
+/** A failed call, with its reason and outcome. */
 export class KvraftError extends Error {
   override readonly name = "KvraftError";
-  /** Why. A node that is newer than this library may give reasons that it does not know. */
+  /** The cause of the failure. A newer server may return reasons unknown to this library. */
   readonly reason: Reason;
   /**
-   * Of a write: whether it may have been applied, or may still be. If it is false, nothing was changed, and the write can
-   * be made again.
+   * Whether the write may have been applied, or still may be. If false, nothing changed and the write is safe
+   * to retry.
    */
   readonly maybeApplied: boolean;
-  /** What gRPC says of it. */
+  /** The gRPC status code. */
   readonly code: Code;
-  /** How long the cluster wants to be left alone; 0 if it does not say. */
+  /** The server's suggested delay before a retry, in milliseconds, or 0 if there is none. */
   readonly retryAfterMs: number;
-  /** What happened, and where: the message without the rest. */
+  /** The description of the failure, without the reason and outcome. */
   readonly rawMessage: string;
 
   /** @internal */
@@ -55,7 +55,7 @@ export class KvraftError extends Error {
       : new KvraftError(this.reason, this.rawMessage, { ...this, cause: this.cause, maybeApplied });
   }
 
-  /** Whether another attempt may succeed. Of a reason that is newer than this library its code decides. */
+  /** Whether a retry may succeed. For unknown reasons, the status code decides. */
   get repeats(): boolean {
     const action: string | undefined = ACTIONS[this.reason as keyof typeof ACTIONS];
     return action?.startsWith("repeat") ?? this.code === Code.Unavailable;
@@ -121,7 +121,7 @@ export function late(
       cause: signal.reason,
     });
   }
-  return new KvraftError(last?.reason ?? "DEADLINE_EXCEEDED", `no answer in time${because}`, {
+  return new KvraftError(last?.reason ?? "DEADLINE_EXCEEDED", `timed out waiting for a response${because}`, {
     code: Code.DeadlineExceeded,
     maybeApplied,
     cause: last,

@@ -17,16 +17,16 @@ import { Change, sleep } from "./waiting.js";
 const EPHEMERAL_MAX = 1_000;
 const DETACH_MS = 5_000;
 
-/** One whose messages are received. */
+/** Selects the queue to receive from. */
 export interface Device {
   userId: string;
   deviceId: string;
   /**
-   * Of the device's session, which somebody else keeps: a gateway has one lease for the sessions of all its users. Without
-   * it `receive` opens a session, and closes it at the end.
+   * The epoch of an existing session, such as one held by a gateway. If omitted, `receive` opens and closes its
+   * own session.
    */
   epoch?: bigint | undefined;
-  /** How many messages may be handed out without being acknowledged, 1 to 256; 100. */
+  /** The maximum number of unacknowledged messages, from 1 to 256. The default is 100. */
   windowMessages?: number | undefined;
 }
 
@@ -182,12 +182,14 @@ export class Inbox {
   /** Notes that the attachment is over; without an error in good order. */
   end(error?: KvraftError): void {
     if (this.#error) return;
-    this.#error = error ?? new KvraftError("SESSION_CLOSED", "receiving has ended; the message comes again");
+    this.#error = error ?? new KvraftError("SESSION_CLOSED", "the receiver is closed; the message will be redelivered");
     // Which acknowledgements reached the log nobody says any more.
     const open = { code: Code.Unavailable, maybeApplied: true, cause: error };
     for (const { verdict, settle } of this.#messages.values()) {
       if (verdict.is === "acknowledged")
-        settle(new KvraftError("OUTCOME_UNKNOWN", "receiving ended before the confirmation", open));
+        settle(
+          new KvraftError("OUTCOME_UNKNOWN", "the receiver closed before the acknowledgement was confirmed", open),
+        );
     }
     this.#left.abort();
     this.changed.notify();

@@ -1,7 +1,7 @@
 /**
- * The client of a kvraft cluster: {@link Client}.
+ * The TypeScript client for kvraft. Start with {@link Client}.
  *
- * The messages of the contract are in `kvraft/v1/kv`, `kvraft/v1/message` and so on, by the files of `protos/kvraft/v1`.
+ * Protobuf types are exported by file: `kvraft/v1/kv`, `kvraft/v1/message` and so on.
  *
  * @packageDocumentation
  */

@@ -10,7 +10,7 @@ import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
 import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
 
-/** What a call may take, and what ends it before. */
+/** A call's timeout in milliseconds and its cancellation signal. */
 export interface Limits {
   signal?: AbortSignal | undefined;
   timeoutMs?: number | undefined;

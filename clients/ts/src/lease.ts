@@ -17,7 +17,7 @@ interface Moment {
   wall: number;
 }
 
-/** A lease that is held: it is renewed until it is released or lost. */
+/** A lease that is renewed in the background until it is released or lost. */
 export class Lease {
   readonly #lost = new AbortController();
   readonly #over = new AbortController();
@@ -25,7 +25,7 @@ export class Lease {
   #timer: NodeJS.Timeout | undefined;
 
   private constructor(
-    /** What requests take as `leaseId`. */
+    /** The value for the `leaseId` field of requests. */
     readonly id: bigint,
     private readonly client: LeaseClient,
     private readonly nodes: Nodes,
@@ -45,20 +45,20 @@ export class Lease {
   }
 
   /**
-   * Aborted when the lease has ended, or may have: give it to whatever must stop then. A process that was paused learns of
-   * it a moment late; `isLost` does not.
+   * Aborted once the lease may have expired; pass it to work that must then stop. A process pause can delay
+   * this signal, but not `isLost`.
    */
   get lost(): AbortSignal {
     return this.#lost.signal;
   }
 
-  /** Whether the lease has ended while it was held, or may have: by the clock. */
+  /** Whether the lease may have expired while held, according to the current time. */
   get isLost(): boolean {
     if (!this.#over.signal.aborted && this.#leftMs <= 0) this.#lose("it was not renewed in time");
     return this.lost.aborted;
   }
 
-  /** Revokes the lease, and with it all that is attached to it. Throws `LEASE_LOST` if it was lost before. */
+  /** Revokes the lease and deletes its keys and sessions. Throws `LEASE_LOST` if it was already lost. */
   async release(): Promise<void> {
     if (this.isLost) throw this.lost.reason;
     if (this.#over.signal.aborted) return;
@@ -82,7 +82,7 @@ export class Lease {
 
   #lose(why: string): void {
     this.#end();
-    this.#lost.abort(new KvraftError("LEASE_LOST", `lease ${this.id} has ended, or may have: ${why}`));
+    this.#lost.abort(new KvraftError("LEASE_LOST", `lease ${this.id} was lost: ${why}`));
   }
 
   #end(): void {
@@ -122,7 +122,7 @@ export class Lease {
     } catch (error) {
       if (this.#over.signal.aborted) return;
       const failure = failed(error, at.address);
-      if (failure.reason === "LEASE_NOT_FOUND") return this.#lose("the cluster does not know it");
+      if (failure.reason === "LEASE_NOT_FOUND") return this.#lose("it has expired or was revoked");
       if (failure.repeats) this.nodes.leave(at);
       this.#renewAt = Math.min(this.#renewAt, now().steady + Math.min(200, this.ttlMs / 30));
     } finally {

@@ -10,13 +10,13 @@ const PING_INTERVAL_MS = 10_000;
 const PING_TIMEOUT_MS = 5_000;
 const WINDOW_BYTES = 4 << 20;
 
-/** Files in PEM that links are encrypted with. They are read again for each connection, so they can be renewed. */
+/** Paths of the PEM files for TLS, which are reloaded for each connection. */
 export interface TlsFiles {
-  /** Of the authority that the nodes' certificates are from. */
+  /** The CA certificate that verifies the nodes. */
   caFile: string;
-  /** Of the client, if the nodes ask for one. */
+  /** The client certificate for mTLS. */
   certFile?: string | undefined;
-  /** The key of that certificate. */
+  /** The private key of the client certificate. */
   keyFile?: string | undefined;
 }
 
@@ -83,10 +83,10 @@ export class Link {
         settings: { initialWindowSize: WINDOW_BYTES, enablePush: false },
       });
       await new Promise((resolve, reject) => {
-        const timer = setTimeout(() => session.destroy(new Error("no connection in time")), this.patienceMs);
+        const timer = setTimeout(() => session.destroy(new Error("the connection timed out")), this.patienceMs);
         session.on("error", reject).once("close", () => {
           clearTimeout(timer);
-          reject(new Error("the node closed the connection at once; it may want TLS"));
+          reject(new Error("the node closed the connection immediately; it may require TLS"));
         });
         // Not before: what wants TLS, or speaks no HTTP/2, takes a connection as well.
         session.once("remoteSettings", () => {
@@ -123,7 +123,7 @@ export class Link {
   #ping(session: http2.ClientHttp2Session): void {
     const timer = setInterval(() => {
       const late = setTimeout(
-        () => session.destroy(new Error("the node does not answer pings")),
+        () => session.destroy(new Error("the node is not responding to pings")),
         PING_TIMEOUT_MS,
       ).unref();
       if (!session.destroyed) session.ping(() => clearTimeout(late));

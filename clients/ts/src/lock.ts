@@ -17,19 +17,18 @@ interface LockClient {
 const PLACES_PER_PAGE = 1_000;
 
 /**
- * A lock that is held, for as long as its lease.
+ * A distributed lock, held for the lifetime of its lease.
  *
- * It gives no mutual exclusion by itself: a holder that was paused for longer than the lease lives goes on while the next
- * one has the lock already. Send `fencingToken` with whatever the lock protects, and refuse there what is smaller than the
- * greatest seen.
+ * A lock alone does not guarantee mutual exclusion: a holder paused beyond the TTL may continue after another
+ * acquires it. Send `fencingToken` to the protected resource, and reject tokens lower than the highest seen.
  */
 export class Lock {
   private constructor(
-    /** Tells whether the lock is lost. */
+    /** The lock's lease, which reports loss of the lock. */
     readonly lease: Lease,
-    /** Exists as long as the lock is held: what a transaction compares that must not be late. */
+    /** Exists while the lock is held. Compare it in a transaction to guard writes. */
     readonly key: Uint8Array,
-    /** Greater than that of everybody who held the lock earlier. */
+    /** Greater than the token of every previous holder. */
     readonly fencingToken: bigint,
   ) {}
 
@@ -37,7 +36,7 @@ export class Lock {
   static async take(client: LockClient, name: string, ttlMs: number, signal?: AbortSignal): Promise<Lock> {
     const encoded = Buffer.from(name);
     if (!encoded.length || encoded.length > 400 || encoded.includes(0)) {
-      throw new TypeError("the name of a lock is 1 to 400 bytes without a zero byte");
+      throw new TypeError("a lock name must be 1 to 400 bytes without a zero byte");
     }
     const lease = await client.hold(ttlMs, { signal });
     const prefix = Buffer.from(`kvraft/lock/${name}\0`);
@@ -55,7 +54,7 @@ export class Lock {
     }
   }
 
-  /** Unlocks it. Throws `LEASE_LOST` if it was lost before. */
+  /** Releases the lock. Throws `LEASE_LOST` if it was already lost. */
   release(): Promise<void> {
     return this.lease.release();
   }
@@ -102,6 +101,6 @@ async function placeBefore(
     revision ||= page.header!.revision;
     pageToken = page.nextPageToken;
   } while (pageToken);
-  if (!isThere) throw new KvraftError("LEASE_LOST", "the lease ended before the lock was free");
+  if (!isThere) throw new KvraftError("LEASE_LOST", "the lease was lost before the lock was acquired");
   return { before, revision };
 }

@@ -7,11 +7,11 @@ import { Link, type TlsFiles } from "./link.js";
 
 const MESSAGE_BYTES_MAX = (4 << 20) + (64 << 10);
 
-/** How nodes are reached. */
+/** TLS and authentication settings. */
 export interface Access {
-  /** What links are encrypted with; without it they are not. */
+  /** The TLS certificate files. If omitted, connections use plaintext. */
   tls?: TlsFiles | undefined;
-  /** The token that each call shows, or what returns it. It goes over encrypted links only, or within the machine. */
+  /** The bearer token, or a function that returns it. Requires TLS unless all endpoints are local. */
   token?: string | (() => string | Promise<string>) | undefined;
 }
 

@@ -122,7 +122,7 @@ export class Nodes {
       const failures: KvraftError[] = (error as AggregateError).errors;
       throw (
         failures.find(({ code }) => code === Code.Unauthenticated || code === Code.ResourceExhausted) ??
-        new KvraftError("NO_LEADER", "no endpoint tells who leads the cluster", { code: Code.Unavailable })
+        new KvraftError("NO_LEADER", "no endpoint reported a leader", { code: Code.Unavailable })
       );
     } finally {
       over.abort();
@@ -144,7 +144,7 @@ export class Nodes {
       if (failure.code === Code.PermissionDenied) return at;
       throw failure;
     });
-    if (!found) throw new KvraftError("NO_LEADER", `${at.address} knows no leader`, { code: Code.Unavailable });
+    if (!found) throw new KvraftError("NO_LEADER", `${at.address} has no leader`, { code: Code.Unavailable });
     return found;
   }
 
@@ -155,7 +155,7 @@ export class Nodes {
       .filter((each) => each !== leader)
       .map(async (each) => {
         const { header } = await each.cluster.status({}, { timeoutMs: ASK_MS });
-        if (!header?.leaderId || header.term <= term) throw new Error("it does not");
+        if (!header?.leaderId || header.term <= term) throw new Error("no newer leader");
       });
     return Promise.any(answers).then(
       () => true,

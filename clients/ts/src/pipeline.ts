@@ -74,7 +74,9 @@ export class Pipeline {
       if (this.#over.signal.aborted) throw closed();
       if (signal?.aborted) throw late(signal, undefined, false);
       if (sizeBytes > COMMAND_BYTES_MAX) {
-        throw new KvraftError("MESSAGE_TOO_LARGE", "a command has at most 4 MiB", { code: Code.ResourceExhausted });
+        throw new KvraftError("MESSAGE_TOO_LARGE", "the request exceeds the limit of 4 MiB", {
+          code: Code.ResourceExhausted,
+        });
       }
       const giveUp = (): void => {
         const { batch } = call;

@@ -4,7 +4,7 @@ import type { Delivery, Message } from "./gen/kvraft/v1/message_pb.js";
 /** What the application has said of a message. */
 export type Verdict = { is: "open" } | { is: "acknowledged" } | { is: "refused"; delayMs: number; reason: string };
 
-/** A message that was handed out. It stays in the queue until it is acknowledged. */
+/** A delivered message. It stays queued until it is acknowledged. */
 export class ReceivedMessage {
   readonly #confirmed: Promise<void>;
   /** @internal */
@@ -16,7 +16,7 @@ export class ReceivedMessage {
 
   /** @internal */
   constructor(
-    /** What the node has said with it. */
+    /** The message with its delivery metadata. */
     readonly delivery: Delivery,
     private readonly inbox: { judge(message: ReceivedMessage, verdict: Verdict): void },
   ) {
@@ -26,7 +26,7 @@ export class ReceivedMessage {
     this.#confirmed.catch(() => undefined); // perhaps nobody waits
   }
 
-  /** Its number in the queue; 0: it is ephemeral, and there is nothing to acknowledge. */
+  /** The sequence number, or 0 for an ephemeral message, which needs no acknowledgement. */
   get seq(): bigint {
     return this.delivery.seq;
   }
@@ -41,22 +41,22 @@ export class ReceivedMessage {
   }
 
   /**
-   * Acknowledges the message, and waits until it is deleted from the queue. If that fails with `maybeApplied` and was not
-   * applied, the message comes again.
+   * Acknowledges the message and waits for confirmation. After a failure with `maybeApplied`, the message may
+   * be redelivered.
    */
   ack(): Promise<void> {
     this.ackSoon();
     return this.#confirmed;
   }
 
-  /** Acknowledges the message without waiting. The end of receiving waits for it. */
+  /** Acknowledges without waiting. Pending acknowledgements are flushed when the receive loop ends. */
   ackSoon(): void {
     this.inbox.judge(this, { is: "acknowledged" });
   }
 
   /**
-   * Says that the message could not be handled: it is handed out again, at once or after a delay of at most an hour. The
-   * 20th time it becomes a dead letter, with the reason, which has at most 256 bytes.
+   * Requests redelivery after `delayMs` (at most 1 hour). On its 20th failure the message becomes a dead
+   * letter with the given reason (at most 256 bytes).
    */
   nack({ delayMs = 0, reason = "" } = {}): void {
     this.inbox.judge(this, { is: "refused", delayMs, reason });

@@ -18,12 +18,12 @@ const SILENCE_MS = 30_000;
 /** So long a node without a leader may take to bring something. */
 const LEADERLESS_MS = 1_000;
 
-/** Which keys to watch, from when on, and which events. */
+/** The key range, start revision and event filters of a watch. */
 export type WatchKeys = MessageInitShape<typeof WatchCreateSchema>;
 
-/** All that one revision changed of the watched keys, in the order in which it did. */
+/** One revision's changes to the watched keys, in order. */
 export interface Revision {
-  /** Its number. A watch that is begun anew goes on with the next one as its `startRevision`. */
+  /** The revision. To resume a watch, set `startRevision` to this number plus 1. */
   revision: bigint;
   events: Event[];
 }
@@ -120,6 +120,6 @@ async function* only<T>(value: T): AsyncGenerator<T> {
 }
 
 function ofWatch({ reason, message, oldestRevision }: WatchCanceled, address: string): KvraftError {
-  const oldest = reason === "COMPACTED" ? `; the oldest revision to watch from is ${oldestRevision}` : "";
+  const oldest = reason === "COMPACTED" ? `; the oldest available revision is ${oldestRevision}` : "";
   return told({ code: Code.Aborted, reason, message: `${address}: ${message}${oldest}` });
 }

@@ -1,10 +1,9 @@
-//! Ann writes to Bob, with nothing but generated code. Whatever becomes of the nodes, each message comes once, in
-//! order.
+//! Sends messages from Ann to Bob using only generated stubs, once and in order despite node failures.
 //!
 //!     cargo run 127.0.0.1:7001 127.0.0.1:7003 127.0.0.1:7005
 //!
-//! That takes no more than to make each call again until it is answered, as all of these may be: a message has an id
-//! by which the cluster knows it, and to register a device or to acknowledge messages a second time changes nothing.
+//! Every call is safe to retry: sends are deduplicated by message ID, and device registration and acknowledgement are
+//! idempotent.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -52,7 +51,7 @@ async fn write(nodes: &Nodes, from: &str, to: &str) -> Result<(), Status> {
         let send = async |node| MessageServiceClient::new(node).send_message(request.clone()).await;
         nodes.call(send).await?;
         if number % 100 == 0 {
-            let again = nodes.call(send).await?; // as if the answer had been lost
+            let again = nodes.call(send).await?; // simulate a retry after a lost response
             eprintln!("sent again: duplicate = {}", again.duplicate);
         }
     }
@@ -98,7 +97,7 @@ impl Nodes {
         Ok(Self { channels: endpoints.map(connect).collect::<Result<_, _>>()?, used: Cell::new(0) })
     }
 
-    /// Makes a call at one node after the other until it is answered.
+    /// Retries a call on successive nodes until one responds.
     async fn call<A>(&self, ask: impl AsyncFn(Channel) -> Result<Response<A>, Status>) -> Result<A, Status> {
         for attempt in 1.. {
             let used = self.used.get();
@@ -106,7 +105,7 @@ impl Nodes {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(error) if is_answer(&error) || attempt == ATTEMPTS_MAX => return Err(error),
                 Err(_) if self.used.get() == used => self.used.set((used + 1) % self.channels.len()),
-                Err(_) => (), // another call has left this node already
+                Err(_) => (), // another call has already failed over
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -114,7 +113,7 @@ impl Nodes {
     }
 }
 
-/// Tells whether an error is what the cluster says to a call, and would say again.
+/// Returns whether an error is final and should not be retried.
 fn is_answer(error: &Status) -> bool {
     error.code() != Code::Unavailable && error.get_details_error_info().is_some()
 }

@@ -56,7 +56,7 @@ public final class Generate {
                             return client.call(%sGrpc.get%sMethod(), request);
                         }
 
-                        /** {@link #%3$s(%4$s)}, of a request that is filled in here. */
+                        /** {@link #%3$s(%4$s)}, with a request built by the callback. */
                         public CompletableFuture<%2$s> %3$s(Consumer<%4$s.Builder> request) {
                             %4$s.Builder builder = %4$s.newBuilder();
                             request.accept(builder);
@@ -100,14 +100,14 @@ public final class Generate {
 
                 import java.util.Set;
 
-                /** Why calls fail: what {@link KvraftException#reason()} returns, unless the cluster is newer. */
+                /** The values of {@link KvraftException#reason()}. A newer server may return others. */
                 public final class Reason {
                     static final Set<String> REPEATED = Set.of(%s);
                 %s
-                    /** A lease has ended, or may have, and with it what it was needed for. */
+                    /** A required lease has or may have expired. */
                     public static final String LEASE_LOST = "LEASE_LOST";
 
-                    /** No answer came in time, and no node has said why. */
+                    /** The call timed out and no node reported a more specific reason. */
                     public static final String DEADLINE_EXCEEDED = "DEADLINE_EXCEEDED";
 
                     /** The client was closed. */

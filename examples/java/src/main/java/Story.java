@@ -26,10 +26,10 @@ import java.util.function.Function;
 import java.util.stream.Stream;
 
 /**
- * Ann writes to Bob, with nothing but generated code. Whatever becomes of the nodes, each message comes once, in order.
+ * Sends messages from Ann to Bob using only generated stubs, once and in order despite node failures.
  *
- * <p>That takes no more than to make each call again until it is answered, as all of them may be: a message has an id
- * by which the cluster knows it, and to register a device or to acknowledge messages a second time changes nothing.
+ * <p>Every call is safe to retry: sends are deduplicated by message ID, and device registration and acknowledgement are
+ * idempotent.
  */
 public final class Story implements AutoCloseable {
     private static final int MESSAGES = 300;
@@ -84,7 +84,7 @@ public final class Story implements AutoCloseable {
                     .build();
             var request = SendMessageRequest.newBuilder().setMessage(message).build();
             call(MessageServiceGrpc::newBlockingStub, messages -> messages.sendMessage(request));
-            if (number % 100 == 0) { // as if the answer had been lost
+            if (number % 100 == 0) { // simulate a retry after a lost response
                 var again = call(MessageServiceGrpc::newBlockingStub, messages -> messages.sendMessage(request));
                 System.err.println("sent again: duplicate = " + again.getDuplicate());
             }
@@ -120,7 +120,7 @@ public final class Story implements AutoCloseable {
         }
     }
 
-    /** Makes a call at one node after the other until it is answered. */
+    /** Retries a call on successive nodes until one responds. */
     private <S extends AbstractStub<S>, A> A call(Function<Channel, S> service, Function<S, A> call) {
         for (int attempt = 1; ; attempt++) {
             ManagedChannel node = used;
@@ -137,7 +137,7 @@ public final class Story implements AutoCloseable {
         }
     }
 
-    /** Tells whether an error is what the cluster says to the call, and would say again. */
+    /** Returns whether an error is final and should not be retried. */
     private static boolean isAnswer(StatusRuntimeException error) {
         return error.getStatus().getCode() != Status.Code.UNAVAILABLE
                 && StatusProto.fromThrowable(error).getDetailsList().stream()

@@ -29,7 +29,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
 
 /**
- * Calls a cluster. It serves any number of threads; make one for each process.
+ * A thread-safe client for a kvraft cluster. Share one per process.
  *
  * <pre>{@code
  * try (Client client = Client.builder("10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.3:7001").build()) {
@@ -37,18 +37,12 @@ import java.util.function.Supplier;
  * }
  * }</pre>
  *
- * <p>Every unary call of the contract is there, in {@link #kv}, {@link #messages} and so on, and the client sees to it
- * that it reaches a node:
+ * <p>{@link #kv}, {@link #messages} and the other services expose the unary RPCs. Calls are retried, with failover
+ * between nodes, until the timeout. Writes carry request IDs and are applied exactly once. Concurrent calls are batched
+ * automatically. A {@link KvraftException} reports whether a write may have been applied.
  *
- * <ul>
- *   <li>A call goes on at another node when one dies or hangs, until the client's timeout.
- *   <li>Writes are numbered and applied once, however often they have to be sent.
- *   <li>Calls that are made at the same time travel together: make many, and do not batch.
- *   <li>A {@link KvraftException} tells whether a write was applied.
- * </ul>
- *
- * <p>{@link #receive} hands out the messages of a device, {@link #watch} the changes of keys, each once, whatever
- * becomes of the nodes. {@link #hold} keeps a lease, and {@link #lock} a lock.
+ * <p>{@link #receive} and {@link #watch} resume after failover without duplicates. {@link #hold} keeps a lease alive,
+ * and {@link #lock} acquires a distributed lock.
  */
 public final class Client implements AutoCloseable {
     private static final int MESSAGE_BYTES_MAX = 4 << 20;
@@ -66,7 +60,10 @@ public final class Client implements AutoCloseable {
         inboxes = new Inboxes(nodes);
     }
 
-    /** Returns what makes a client. Give the addresses of all nodes, {@code host:port}: the leader is fastest. */
+    /**
+     * Returns a builder. List all nodes as {@code host:port}, so that the client can fail over and reach the leader
+     * directly.
+     */
     public static Builder builder(String... endpoints) {
         return new Builder(List.of(endpoints).stream()
                 .map(String::strip)
@@ -80,10 +77,7 @@ public final class Client implements AutoCloseable {
         return new ForkJoinPool(threads, ForkJoinPool.defaultForkJoinWorkerThreadFactory, null, true);
     }
 
-    /**
-     * Ends all that is under way, and disconnects. Close feeds, leases and locks before, so that they end in good
-     * order.
-     */
+    /** Cancels in-flight calls and disconnects. Close feeds, leases and locks first. */
     @Override
     public void close() {
         if (nodes.isClosed) {
@@ -118,62 +112,65 @@ public final class Client implements AutoCloseable {
 
     // --- calls
 
-    /** Returns who may do what, and audits it. */
+    /** Returns the administration service, for user erasure and the audit log. */
     public AdminService admin() {
         return new AdminService(this);
     }
 
-    /** Returns principals, roles and tokens. */
+    /** Returns the service for principals, roles and tokens. */
     public AuthService auth() {
         return new AuthService(this);
     }
 
-    /** Returns the nodes of the cluster. */
+    /** Returns the service for cluster status and membership. */
     public ClusterService cluster() {
         return new ClusterService(this);
     }
 
-    /** Returns contacts and blocked users. */
+    /** Returns the service for contacts and block lists. */
     public ContactService contacts() {
         return new ContactService(this);
     }
 
-    /** Returns groups and their members. */
+    /** Returns the service for groups and their members. */
     public GroupService groups() {
         return new GroupService(this);
     }
 
-    /** Returns keys and values. */
+    /** Returns the key-value service. */
     public KvService kv() {
         return new KvService(this);
     }
 
-    /** Returns leases; {@link #hold} keeps one. */
+    /** Returns the lease service. For automatic renewal, use {@link #hold}. */
     public LeaseService leases() {
         return new LeaseService(this);
     }
 
-    /** Returns messages and queues; {@link #receive} hands them out. */
+    /** Returns the service for messages and queues. For streaming delivery, use {@link #receive}. */
     public MessageService messages() {
         return new MessageService(this);
     }
 
-    /** Returns the keys with which devices begin to encrypt. */
+    /** Returns the service for end-to-end encryption prekeys. */
     public PrekeyService prekeys() {
         return new PrekeyService(this);
     }
 
-    /** Returns devices and sessions. */
+    /** Returns the service for devices and sessions. */
     public SessionService sessions() {
         return new SessionService(this);
     }
 
-    /** Makes a unary call of the contract. The future fails with {@link KvraftException}. */
+    /** Performs a unary RPC. On error, the future fails with {@link KvraftException}. */
     @SuppressWarnings("unchecked")
     public <Q extends Message, A extends Message> CompletableFuture<A> call(MethodDescriptor<Q, A> method, Q request) {
         if (request.getSerializedSize() > MESSAGE_BYTES_MAX) {
             return CompletableFuture.failedFuture(new KvraftException(
-                    Reason.MESSAGE_TOO_LARGE, Status.Code.RESOURCE_EXHAUSTED, "a request has at most 4 MiB", false));
+                    Reason.MESSAGE_TOO_LARGE,
+                    Status.Code.RESOURCE_EXHAUSTED,
+                    "the request exceeds the limit of 4 MiB",
+                    false));
         }
         if (nodes.isClosed) {
             return CompletableFuture.failedFuture(KvraftException.closed(false));
@@ -193,7 +190,7 @@ public final class Client implements AutoCloseable {
         return result;
     }
 
-    /** Returns the connection to the node in use, for the streams of the contract. They end with that node. */
+    /** Returns the channel to the current node, for streaming RPCs. These streams do not fail over. */
     public Channel channel() {
         return nodes.current().channel();
     }
@@ -201,33 +198,31 @@ public final class Client implements AutoCloseable {
     // --- what goes on for a while
 
     /**
-     * Hands out the messages of a device in the order of its queue, each once, whatever becomes of nodes and
-     * connections. What is not acknowledged comes again when the device is received for again.
+     * Delivers a device's messages in order, without duplicates across failover. Unacknowledged messages are
+     * redelivered to the next receiver.
      */
     public Feed<ReceivedMessage> receive(Device device) {
         return new Inbox(this, inboxes, nodes, lastInbox.incrementAndGet(), device);
     }
 
     /**
-     * Follows the changes of a range of keys: each revision once, in order, whichever nodes it comes from. Without a
-     * {@code start_revision} it begins with the next change. It ends with {@link Reason#COMPACTED} if no node has
-     * changes from so long ago.
+     * Delivers each revision that changes the given keys once, in order, across failover. Without
+     * {@code start_revision}, it starts at the next change. Fails with {@link Reason#COMPACTED} if no node has the
+     * required history.
      */
     public Feed<Revision> watch(WatchCreate create) {
         return new Watch(nodes, create);
     }
 
-    /**
-     * Grants a lease that lives for {@code ttl} (1 second or more) after each renewal, and renews it in the background.
-     */
+    /** Grants a lease with the given TTL (at least 1 second) and renews it in the background. */
     public CompletableFuture<Lease> hold(Duration ttl) {
         Lease lease = new Lease(this, nodes, ttl);
         return releasedIfCancelled(lease, lease.begin());
     }
 
     /**
-     * Waits for its turn among all clients that want the lock of this name, which is 1 to 400 bytes without a zero
-     * byte. To cancel the future makes way.
+     * Acquires the named lock, in request order. The name is 1 to 400 bytes without NUL. Cancel the future to stop
+     * waiting.
      */
     public CompletableFuture<Lock> lock(String name, Duration ttl) {
         Lock lock = new Lock(this, nodes, name, ttl);
@@ -252,7 +247,7 @@ public final class Client implements AutoCloseable {
 
     // --- settings
 
-    /** Says which cluster, and how. */
+    /** The connection settings of a client. */
     public static final class Builder {
         private static final long RELOAD_S = 60;
         private static final Metadata.Key<String> AUTHORIZATION =
@@ -268,54 +263,46 @@ public final class Client implements AutoCloseable {
 
         private Builder(List<String> endpoints) {
             if (endpoints.isEmpty()) {
-                throw new IllegalArgumentException("give the address of a node at least");
+                throw new IllegalArgumentException("at least one endpoint is required");
             }
             this.endpoints = endpoints;
         }
 
-        /** Sets what a call may take; 5 seconds otherwise. */
+        /** Sets the timeout of each call, including retries. The default is 5 seconds. */
         public Builder timeout(Duration timeout) {
             this.timeout = timeout;
             return this;
         }
 
-        /**
-         * Encrypts links to nodes whose certificates are of this authority, a PEM file. It is read again every minute.
-         */
+        /** Enables TLS and verifies nodes against this CA certificate (PEM), which is reloaded every minute. */
         public Builder tls(Path authority) {
             this.authority = authority;
             return this;
         }
 
-        /** Shows a certificate where the nodes ask for one: PEM files, which are read again every minute. */
+        /** Sets the client certificate and key for mTLS (PEM), which are reloaded every minute. */
         public Builder certificate(Path certificate, Path key) {
             this.certificate = certificate;
             this.key = key;
             return this;
         }
 
-        /**
-         * Shows a token with each call, which is asked for each time. It goes over encrypted links only, or within the
-         * machine.
-         */
+        /** Sets the supplier of each RPC's bearer token. Requires TLS unless all endpoints are local. */
         public Builder token(Supplier<String> token) {
             this.token = token;
             return this;
         }
 
-        /** Runs handlers, and what depends on futures, here; otherwise in a pool of the client's own. */
+        /** Sets the executor for handlers and future callbacks. By default the client has its own pool. */
         public Builder executor(Executor executor) {
             this.executor = executor;
             return this;
         }
 
-        /**
-         * Returns a client. It connects with the first call. Throws IllegalArgumentException if the settings cannot be.
-         */
+        /** Creates a client, which connects on first use. Throws IllegalArgumentException for invalid settings. */
         public Client build() {
             if (token != null && authority == null && !endpoints.stream().allMatch(Builder::isLocal)) {
-                throw new IllegalArgumentException(
-                        "a token goes over encrypted links only: say whom you trust, with tls");
+                throw new IllegalArgumentException("a token requires TLS: call tls() on the builder");
             }
             ScheduledThreadPoolExecutor loop = new ScheduledThreadPoolExecutor(
                     1,
@@ -339,8 +326,7 @@ public final class Client implements AutoCloseable {
                 try {
                     links = encrypted(loop);
                 } catch (IOException | GeneralSecurityException error) {
-                    throw new IllegalArgumentException(
-                            "the files for TLS cannot be used: " + error.getMessage(), error);
+                    throw new IllegalArgumentException("cannot load the TLS files: " + error.getMessage(), error);
                 }
             }
             return token == null ? links : CompositeChannelCredentials.create(links, new Token(token));
@@ -380,7 +366,7 @@ public final class Client implements AutoCloseable {
                     applier.apply(headers);
                 } catch (RuntimeException error) {
                     applier.fail(Status.UNAUTHENTICATED
-                            .withDescription("there is no token: " + error)
+                            .withDescription("cannot obtain the token: " + error)
                             .withCause(error));
                 }
             });

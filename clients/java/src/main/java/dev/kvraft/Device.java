@@ -1,14 +1,13 @@
 package dev.kvraft;
 
 /**
- * Whose messages are received.
+ * Selects the queue to receive from.
  *
- * @param epoch of the device's session, which somebody else keeps: a gateway has one lease for the sessions of all its
- *     users. 0: a session is opened for as long as the device receives
- * @param window how many messages may be handed out without being acknowledged, 1 to 256
+ * @param epoch an existing session's epoch, such as one held by a gateway, or 0 to open a session for this receiver
+ * @param window the maximum number of unacknowledged messages, from 1 to 256
  */
 public record Device(String userId, String deviceId, long epoch, int window) {
-    /** Returns a device for which a session is opened. */
+    /** Selects a device for which the receiver opens its own session. */
     public Device(String userId, String deviceId) {
         this(userId, deviceId, 0, 100);
     }

@@ -7,10 +7,10 @@ import java.util.concurrent.Flow;
 import java.util.function.Consumer;
 
 /**
- * Hands out what comes, in order, until it is closed. It begins when somebody subscribes, and has one subscriber.
+ * An ordered stream with a single subscriber. It starts on subscription and runs until closed.
  *
- * <p>{@link #consume} is the short way. Whoever wants to say how much may come, or has a library of reactive streams,
- * takes {@link #subscribe}.
+ * <p>Use {@link #consume} for a simple handler, or {@link #subscribe} for explicit backpressure and reactive streams
+ * libraries.
  */
 public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
     private final Nodes nodes;
@@ -33,8 +33,8 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
     }
 
     /**
-     * Calls the handler with one after the other. The future ends with the feed: normally when it was closed, else with
-     * a {@link KvraftException}, or with what the handler has thrown, which closes the feed.
+     * Calls the handler for each item in turn. The future completes when the feed is closed. It fails with a
+     * {@link KvraftException}, or with the handler's exception, which also closes the feed.
      */
     public CompletableFuture<Void> consume(Consumer<? super T> handler) {
         CompletableFuture<Void> result = new CompletableFuture<>();
@@ -81,7 +81,7 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
             }
         }
         if (!isFirst) {
-            newcomer.onError(new IllegalStateException("a feed has one subscriber, before it is closed"));
+            newcomer.onError(new IllegalStateException("the feed is closed or already has a subscriber"));
             return;
         }
         newcomer.onSubscribe(new Demand());
@@ -93,7 +93,7 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
         nodes.callbacks.execute(this::serve);
     }
 
-    /** Ends it in good order, and waits for that. What was not handed out yet is not any more. */
+    /** Closes the feed gracefully and waits for completion. Buffered items are not delivered. */
     @Override
     public final void close() {
         if (abandon()) {
@@ -190,7 +190,8 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
         @Override
         public void request(long count) {
             if (count <= 0) {
-                conclude(() -> subscriber.onError(new IllegalArgumentException("one at least has to be requested")));
+                conclude(() -> subscriber.onError(
+                        new IllegalArgumentException("the number of requested items must be positive")));
                 abandon();
                 return;
             }

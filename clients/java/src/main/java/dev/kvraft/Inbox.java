@@ -112,7 +112,10 @@ final class Inbox extends Feed<ReceivedMessage> {
         isOver = true;
         all.remove(this);
         KvraftException unknown = new KvraftException(
-                Reason.OUTCOME_UNKNOWN, Status.Code.UNAVAILABLE, "receiving ended before the confirmation", true);
+                Reason.OUTCOME_UNKNOWN,
+                Status.Code.UNAVAILABLE,
+                "the receiver closed before the acknowledgement was confirmed",
+                true);
         for (ReceivedMessage message : messages.values()) {
             if (message.state == State.ACKNOWLEDGED) {
                 nodes.callbacks.execute(() -> message.confirmed.completeExceptionally(unknown));
@@ -139,7 +142,7 @@ final class Inbox extends Feed<ReceivedMessage> {
                 KvraftException over = new KvraftException(
                         Reason.SESSION_CLOSED,
                         Status.Code.ABORTED,
-                        "receiving has ended; the message comes again",
+                        "the receiver is closed; the message will be redelivered",
                         false);
                 nodes.callbacks.execute(() -> message.confirmed.completeExceptionally(over));
             } else if (messages.get(message.seq()) != message) { // it has left the queue since

@@ -150,7 +150,10 @@ final class Inboxes {
                 nodes.isSuperseded(at).thenAccept(isSo -> {
                     if (isSo && isSilent) {
                         leave(new KvraftException(
-                                Reason.NOT_LEADER, Status.Code.UNAVAILABLE, at.address() + " hangs", false));
+                                Reason.NOT_LEADER,
+                                Status.Code.UNAVAILABLE,
+                                at.address() + " is not responding",
+                                false));
                     }
                 });
             }

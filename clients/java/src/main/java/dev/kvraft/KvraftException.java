@@ -11,10 +11,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletionException;
 
-/**
- * Says why a call failed, and whether it was applied. {@code join} and {@code get} of a future wrap it: it is the cause
- * of what they throw.
- */
+/** A failed call. A future's {@code join} and {@code get} throw a wrapper with this exception as its cause. */
 public final class KvraftException extends RuntimeException {
     private static final long serialVersionUID = 1;
 
@@ -38,30 +35,30 @@ public final class KvraftException extends RuntimeException {
         this.retryAfter = retryAfter;
     }
 
-    /** Returns one of the constants of {@link Reason}, or the name of a later one. */
+    /** Returns a {@link Reason} constant, or a reason added by a newer server. */
     public String reason() {
         return reason;
     }
 
-    /** Returns what gRPC says of it. */
+    /** Returns the gRPC status code. */
     public Status.Code code() {
         return code;
     }
 
     /**
-     * Tells of a write whether it may have been applied, or may still be. If not, nothing was changed, and the write
-     * can be made again.
+     * Returns whether the write may have been applied, or still may be. If false, nothing changed and the write is safe
+     * to retry.
      */
     public boolean maybeApplied() {
         return maybeApplied;
     }
 
-    /** Returns how long the cluster wants to be left alone; zero if it does not say. */
+    /** Returns the server's suggested delay before a retry, or zero if there is none. */
     public Duration retryAfter() {
         return retryAfter;
     }
 
-    /** Returns the whole story. */
+    /** Returns the description, reason and outcome. */
     @Override
     public String getMessage() {
         String outcome = maybeApplied ? "it may have been applied, or may still be" : "nothing was applied";
@@ -128,7 +125,8 @@ public final class KvraftException extends RuntimeException {
     static KvraftException late(KvraftException last, boolean maybeApplied) {
         String reason = last == null ? Reason.DEADLINE_EXCEEDED : last.reason;
         String why = last == null ? "" : ": " + last.said();
-        return new KvraftException(reason, Status.Code.DEADLINE_EXCEEDED, "no answer in time" + why, maybeApplied);
+        return new KvraftException(
+                reason, Status.Code.DEADLINE_EXCEEDED, "timed out waiting for a response" + why, maybeApplied);
     }
 
     static KvraftException closed(boolean maybeApplied) {

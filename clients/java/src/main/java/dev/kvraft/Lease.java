@@ -8,7 +8,7 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.TimeUnit;
 
-/** A lease that is held: it is renewed until it is released or lost. */
+/** A lease that is renewed in the background until it is released or lost. */
 public class Lease implements AutoCloseable {
     final Client client;
     private final Nodes nodes;
@@ -28,29 +28,26 @@ public class Lease implements AutoCloseable {
         this.ttl = ttl;
     }
 
-    /** Returns what requests take as {@code lease_id}. */
+    /** Returns the value for the {@code lease_id} field of requests. */
     public long id() {
         return id;
     }
 
     /**
-     * Tells whether the lease is certain to live. It looks at the clock, and is right also where {@link #ended} is late
-     * because the process was paused.
+     * Returns whether the lease is known to be valid. It reads the clock, so it is accurate even if a process pause
+     * delays {@link #ended}.
      */
     public boolean isHeld() {
         return !ended.isDone() && sent.leftNanos(ttl) > 0;
     }
 
-    /**
-     * Returns a future that ends with the lease: normally when it was released, else with {@link Reason#LEASE_LOST}.
-     */
+    /** Returns a future that completes on release, or fails with {@link Reason#LEASE_LOST}. */
     public CompletableFuture<Void> ended() {
         return ended.copy();
     }
 
     /**
-     * Revokes the lease, and with it all that is attached to it. Fails with {@link Reason#LEASE_LOST} if it was lost
-     * before.
+     * Revokes the lease and deletes its keys and sessions. Fails with {@link Reason#LEASE_LOST} if it was already lost.
      */
     public CompletableFuture<Void> release() {
         if (!isHeld()) {
@@ -67,8 +64,8 @@ public class Lease implements AutoCloseable {
     }
 
     /**
-     * Releases the lease, and waits for that. Throws {@link KvraftException}: {@link Reason#LEASE_LOST} if it was lost
-     * before.
+     * Releases the lease and waits for completion. Throws {@link KvraftException} with {@link Reason#LEASE_LOST} if it
+     * was already lost.
      */
     @Override
     public void close() {
@@ -85,7 +82,7 @@ public class Lease implements AutoCloseable {
     }
 
     private void lose() {
-        ended.completeExceptionally(KvraftException.leaseLost("the lease was not renewed in time, or has ended"));
+        ended.completeExceptionally(KvraftException.leaseLost("the lease was revoked or not renewed in time"));
     }
 
     /** Gives up what was begun and nobody has. */

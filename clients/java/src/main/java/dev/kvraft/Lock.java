@@ -9,11 +9,10 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * A lock that is held, for as long as its lease.
+ * A distributed lock, held for the lifetime of its lease.
  *
- * <p>It gives no mutual exclusion by itself: a holder that was paused for longer than the lease lives goes on while the
- * next one has the lock already. Send {@link #fencingToken} with whatever the lock protects, and refuse there what is
- * smaller than the greatest seen.
+ * <p>A lock alone does not guarantee mutual exclusion: a holder paused beyond the TTL may continue after another
+ * acquires it. Send {@link #fencingToken} to the protected resource, and reject tokens lower than the highest seen.
  */
 public final class Lock extends Lease {
     private final ByteString prefix;
@@ -25,12 +24,12 @@ public final class Lock extends Lease {
         prefix = ByteString.copyFromUtf8("kvraft/lock/" + name + "\0");
     }
 
-    /** Returns a number that is greater than that of everybody who held the lock earlier. */
+    /** Returns a token greater than that of every previous holder. */
     public long fencingToken() {
         return fencingToken;
     }
 
-    /** Returns the key that exists as long as the lock is held: what a transaction compares that must not be late. */
+    /** Returns the key that exists while the lock is held. Compare it in a transaction to guard writes. */
     public ByteString key() {
         return key;
     }
@@ -65,7 +64,7 @@ public final class Lock extends Lease {
         all.getRangeBuilder().setPrefix(prefix);
         return before(all, new Places()).thenCompose(places -> {
             if (!places.hasOwn) {
-                throw KvraftException.leaseLost("the lease ended before the lock was free");
+                throw KvraftException.leaseLost("the lease was lost before the lock was acquired");
             }
             return places.before == null
                     ? CompletableFuture.completedFuture(null)

@@ -184,7 +184,7 @@ final class Nodes {
                 found.completeExceptionally(rejections.get(0));
             } else {
                 found.completeExceptionally(new KvraftException(
-                        Reason.NO_LEADER, Status.Code.UNAVAILABLE, "no endpoint tells who leads the cluster", false));
+                        Reason.NO_LEADER, Status.Code.UNAVAILABLE, "no endpoint reported a leader", false));
             }
         });
         return found;
@@ -219,7 +219,7 @@ final class Nodes {
                 .thenApply(status -> {
                     ResponseHeader header = status.getHeader();
                     if (header.getLeaderId() == 0 || header.getTerm() < term) {
-                        throw new IllegalStateException("it knows no leader");
+                        throw new IllegalStateException("the node has no leader");
                     }
                     if (header.getTerm() > term || !given.contains(leader)) {
                         term = header.getTerm();
@@ -283,7 +283,7 @@ final class Nodes {
         CompletableFuture<A> result = new CompletableFuture<>();
         result.whenComplete((answer, error) -> {
             if (result.isCancelled()) {
-                call.cancel("nobody waits any more", null);
+                call.cancel("the call was abandoned", null);
             }
         });
         ClientCalls.asyncUnaryCall(call, request, new StreamObserver<A>() {

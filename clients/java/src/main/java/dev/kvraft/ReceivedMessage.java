@@ -6,7 +6,7 @@ import dev.kvraft.v1.Nack;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
-/** A message that was handed out. It stays in the queue until it is acknowledged. */
+/** A delivered message. It stays queued until it is acknowledged. */
 public final class ReceivedMessage {
     enum State {
         HANDED_OUT,
@@ -28,12 +28,12 @@ public final class ReceivedMessage {
         this.delivery = delivery;
     }
 
-    /** Returns the message, with its number, when it was accepted, and how often it was tried. */
+    /** Returns the message with its sequence number, acceptance time and attempt count. */
     public Delivery delivery() {
         return delivery;
     }
 
-    /** Returns what was sent. */
+    /** Returns the message as it was sent. */
     public Message message() {
         return delivery.getMessage();
     }
@@ -43,14 +43,14 @@ public final class ReceivedMessage {
         return message().getPayload().toStringUtf8();
     }
 
-    /** Returns its number in the queue; 0: it is ephemeral, and there is nothing to acknowledge. */
+    /** Returns the sequence number, or 0 for an ephemeral message, which needs no acknowledgement. */
     public long seq() {
         return delivery.getSeq();
     }
 
     /**
-     * Acknowledges the message. The future ends when it is deleted from the queue; nobody needs to wait for that. If it
-     * fails with {@link KvraftException#maybeApplied()} and was not applied, the message comes again.
+     * Acknowledges the message. The future completes on confirmation; waiting for it is optional. After a failure with
+     * {@link KvraftException#maybeApplied()}, the message may be redelivered.
      */
     public CompletableFuture<Void> ack() {
         inbox.settle(this, State.ACKNOWLEDGED, null);
@@ -58,8 +58,8 @@ public final class ReceivedMessage {
     }
 
     /**
-     * Says that the message could not be handled: it is handed out again, at once or after a delay of at most an hour.
-     * The 20th time it becomes a dead letter, with the reason, which has at most 256 bytes.
+     * Requests redelivery after {@code delay} (at most 1 hour). On its 20th failure the message becomes a dead letter
+     * with the given reason (at most 256 bytes).
      */
     public void nack(Duration delay, String reason) {
         Nack.Builder nack = Nack.newBuilder().setSeq(seq()).setReason(reason);

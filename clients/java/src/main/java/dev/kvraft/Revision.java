@@ -4,8 +4,8 @@ import dev.kvraft.v1.Event;
 import java.util.List;
 
 /**
- * All that one revision changed of the watched keys, in the order in which it did.
+ * One revision's changes to the watched keys, in order.
  *
- * @param number of the revision. A watch that is begun anew goes on with the next number as its {@code start_revision}
+ * @param number the revision; to resume a watch, set {@code start_revision} to this number plus 1
  */
 public record Revision(long number, List<Event> events) {}

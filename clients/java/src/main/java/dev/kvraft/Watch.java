@@ -115,7 +115,10 @@ final class Watch extends Feed<Revision> {
         private void expect() {
             silence = nodes.loop.schedule(
                     () -> leave(new KvraftException(
-                            Reason.CONNECTION_LOST, Status.Code.UNAVAILABLE, at.address() + " hangs", false)),
+                            Reason.CONNECTION_LOST,
+                            Status.Code.UNAVAILABLE,
+                            at.address() + " is not responding",
+                            false)),
                     patienceMs,
                     TimeUnit.MILLISECONDS);
         }
@@ -165,7 +168,7 @@ final class Watch extends Feed<Revision> {
             String message = at.address() + ": " + canceled.getMessage();
             if (canceled.getReason().equals(Reason.COMPACTED)) {
                 compacted.add(at);
-                message += "; the oldest revision to watch from is " + canceled.getOldestRevision();
+                message += "; the oldest available revision is " + canceled.getOldestRevision();
             }
             return new KvraftException(canceled.getReason(), Status.Code.ABORTED, message, false);
         }
