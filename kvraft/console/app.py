@@ -93,19 +93,19 @@ class Console:
     async def _do(self, request: Request) -> Response:
         action, problem = ACTIONS.get(request.path_params["name"]), ""
         if action is None:
-            raise HTTPException(404, "there is no such action")
+            raise HTTPException(404, "unknown action")
         asked = await self._asked(request)
         plan = await action.plan(asked)
         if request.method == "POST" and (given := asked.text("confirmation")):
             expected = plan.confirmation(asked.cookie, asked.url)
             if plan.do is None or not hmac.compare_digest(given.encode(), expected.encode()):
-                problem = "This is not what you have seen, and was not done. Look again."
+                problem = "The action no longer matches the preview and was not applied. Review it again."
             elif plan.typed != asked.text("typed").strip():
-                problem = "You have typed something else. It was not done."
+                problem = "The confirmation text does not match. The action was not applied."
             elif (done := await plan.do()) is not None:
                 return await self._render(request, "done.html", {"title": "Done", "plan": plan, "done": done})
             else:
-                problem = "Somebody else was faster, and it was not done. Look again."
+                problem = "The action was not applied because of a concurrent change. Review it again."
                 plan = await action.plan(asked)
         found = {"title": plan.title, "plan": plan, "problem": problem}
         return await self._render(request, "plan.html", found, 409 if problem else 200)
@@ -153,7 +153,7 @@ class Console:
         """Answers with what went wrong."""
         if isinstance(error, Unauthenticated):
             return RedirectResponse(link("/login", next=_address(request)), 303)
-        status, text = 500, "The console failed; its log says why."
+        status, text = 500, "Internal error. See the console's log for details."
         if isinstance(error, HTTPException):
             status, text = error.status_code, error.detail
         elif isinstance(error, KvraftError | RequestError):

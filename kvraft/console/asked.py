@@ -64,7 +64,7 @@ class Asked:
         """0 if it is not given. Raises HTTPException."""
         text = self.text(name).strip() or "0"
         if not (text.isascii() and text.isdecimal()):
-            raise HTTPException(400, f"{name} is {text!r}, and no number")
+            raise HTTPException(400, f"{name} must be a number, not {text!r}")
         return int(text)
 
 

@@ -65,5 +65,5 @@ class Guard:
         """Returns why it is not answered, if it is not."""
         if self._is_local and request.url.hostname not in _LOCAL_NAMES:
             # The page of an attacker whose name leads here (DNS rebinding).
-            return f"this console is at localhost, and not at {request.url.hostname}"
-        return "the page of somebody else has asked for this" if is_foreign(request) else ""
+            return f"this console accepts requests only for localhost, not for {request.url.hostname}"
+        return "cross-origin request refused" if is_foreign(request) else ""

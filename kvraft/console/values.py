@@ -38,7 +38,7 @@ class Form(NamedTuple):
 def _show_text(value: bytes) -> str:
     text = value.decode()
     if _CONTROL.search(text):
-        raise ValueError("browsers do not keep control characters")
+        raise ValueError("browsers do not preserve control characters")
     return text
 
 
@@ -62,7 +62,7 @@ def _show_json(value: bytes) -> str:
         if len(shown) > REQUEST_BYTES_MAX:
             raise ValueError("it is nested too deeply to be indented")
     if not isinstance(found, dict | list) or _without_spaces(shown) != _without_spaces(text):
-        raise ValueError("something else than spaces would be written in another way")
+        raise ValueError("reformatting would change more than whitespace")
     return shown
 
 
@@ -115,5 +115,5 @@ def difference(old: str, new: str) -> list[str]:
     """Returns what distinguishes two texts, as lines that begin with "+", "-", " " or "@"."""
     before, after = old.splitlines(), new.splitlines()
     if max(len(before), len(after)) > _LINES_COMPARED_MAX:
-        return [f"@ {len(before):,} lines become {len(after):,}: too many to be compared here"]
+        return [f"@ too large to compare: {len(before):,} lines before, {len(after):,} after"]
     return list(unified_diff(before, after, lineterm="", n=2))[2:]

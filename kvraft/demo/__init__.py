@@ -32,10 +32,10 @@ def main(data_directory: Path) -> int:
     try:
         asyncio.run(_play(screen, nodes))
     except* (KvraftError, NodesError, TimeoutError, asyncio.CancelledError) as broken:
-        screen.promise("the story comes to its end", kept=False)
+        screen.promise("the demo runs to completion", kept=False)
         for error in broken.exceptions:
             screen.say(str(error) or type(error).__name__)
-        screen.say("`kvraft demo --data-dir DIRECTORY` keeps what the nodes logged.")
+        screen.say("To keep the node logs, run `kvraft demo --data-dir DIRECTORY`.")
     finally:
         nodes.stop()
     screen.verdict()

@@ -37,7 +37,7 @@ class Screen:
             self._line(f"[green]ok[/] {escape(what)}", indent=_INDENT)
         else:
             self.broken += 1
-            self._line(f"[bold red]BROKEN[/] {escape(what)}", indent=_INDENT)
+            self._line(f"[bold red]FAILED[/] {escape(what)}", indent=_INDENT)
 
     def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
         """The first column is text, the others are numbers."""
@@ -65,9 +65,9 @@ class Screen:
 
     def verdict(self) -> None:
         if self.broken:
-            self._line(f"\n[bold red]{self.broken} of {self.kept + self.broken} promises were broken[/]")
+            self._line(f"\n[bold red]{self.broken} of {self.kept + self.broken} checks failed[/]")
         else:
-            self._line(f"\n[bold green]all {self.kept} promises held[/]")
+            self._line(f"\n[bold green]all {self.kept} checks passed[/]")
 
     def _line(self, markup: str, indent: int = 0) -> None:
         self._console.print(" " * indent + markup, highlight=False, soft_wrap=True)

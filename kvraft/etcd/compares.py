@@ -67,7 +67,7 @@ async def compare(asked: rpc_pb2.Compare, seen: Seen) -> kv_pb2.Compare | None:
     To etcd a range without keys is like a key that does not exist. To kvraft every comparison of it holds.
     """
     if asked.target not in _OPERANDS or asked.result not in _RELATIONS:
-        raise EtcdError(grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: a comparison is of an unknown kind")
+        raise EtcdError(grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: unknown comparison type")
     theirs, ours = _OPERANDS[asked.target]
     relation, relates = _RELATIONS[asked.result]
     operand = getattr(asked, theirs)

@@ -83,7 +83,7 @@ async def time_to_live(
     question = lease_pb2.GetLeaseRequest(lease_id=to_unsigned(request.ID), keys=request.keys)
     try:
         if not request.ID:
-            raise LeaseNotFound("no lease has the id 0")
+            raise LeaseNotFound("0 is not a valid lease ID")
         answer = await call.ask(question, lease_pb2.GetLeaseResponse)
     except LeaseNotFound:
         return rpc_pb2.LeaseTimeToLiveResponse(header=await _now(call), ID=request.ID, TTL=-1)

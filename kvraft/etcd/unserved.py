@@ -8,11 +8,11 @@ from typing import Any
 import grpc
 
 _INSTEAD: Mapping[str, str] = {
-    "/etcdserverpb.Cluster/": "`kvctl member` adds and removes members",
-    "/etcdserverpb.Auth/": "`kvctl role`, `principal` and `token` say who may do what",
-    "/etcdserverpb.Maintenance/Snapshot": "`kvctl backup create` saves everything",
-    "/etcdserverpb.Maintenance/MoveLeader": "`kvctl member lead` has another node lead",
-    "/etcdserverpb.Maintenance/Hash": "nodes compare their states by themselves, as `kvctl log verify` does",
+    "/etcdserverpb.Cluster/": "use `kvctl member` to add and remove members",
+    "/etcdserverpb.Auth/": "use `kvctl role`, `kvctl principal` and `kvctl token` to manage permissions",
+    "/etcdserverpb.Maintenance/Snapshot": "use `kvctl backup create` to take a backup",
+    "/etcdserverpb.Maintenance/MoveLeader": "use `kvctl member lead` to transfer leadership",
+    "/etcdserverpb.Maintenance/Hash": "nodes compare their state automatically; see `kvctl log verify`",
 }
 """By how the paths begin."""
 

@@ -81,22 +81,22 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         Kind.COUNTER,
         "kvraft_gateway_requests_total",
-        "Requests that have ended, by their method in the contract (empty: there is none) and the status of "
-        "HTTP or gRPC; `CANCELLED`: the caller did not wait.",
+        "Completed requests, by RPC method (empty if none matched) and HTTP or gRPC status. "
+        "`CANCELLED` means that the client stopped waiting.",
         lambda seen: dict(seen.meters.ended.items()),
         ("method", "code"),
     ),
     Metric(
         Kind.HISTOGRAM,
         "kvraft_gateway_request_seconds",
-        "What requests took until their answer began.",
+        "Request latency in seconds, until the start of the response.",
         lambda seen: {(method,): seconds for method, seconds in seen.meters.seconds.items()},
         ("method",),
     ),
     Metric(
         Kind.GAUGE,
         "kvraft_gateway_streams",
-        "Answers that go on until the caller leaves: streams of gRPC, and events.",
+        "Open gRPC streams, event streams, WebSockets and long polls.",
         lambda seen: {(kind,): count for kind, count in seen.streams.counts.items()},
         ("kind",),
     ),
@@ -109,14 +109,15 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         Kind.COUNTER,
         "kvraft_gateway_cache_reads_total",
-        "Reads of keys under `--cache` that take old values: `hit`, or `miss` where the cluster was asked.",
+        "`STALE` and `AT_LEAST` reads of keys under a `--cache` prefix: `hit`, or `miss` if the "
+        "read was forwarded to the cluster.",
         lambda seen: {(result,): count for result, count in seen.backend.cached.reads.items()},
         ("result",),
     ),
     Metric(
         Kind.GAUGE,
         "kvraft_gateway_cache_bytes",
-        "Memory of what is kept for them, about.",
+        "Approximate memory used by the read cache, in bytes.",
         lambda seen: seen.backend.cached.size_bytes,
     ),
 )

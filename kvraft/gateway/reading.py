@@ -27,7 +27,7 @@ _WELL_KNOWN_LENGTH_MAX = 256
 _BASE64 = re.compile(r"[A-Za-z0-9+/_-]*+={0,2}")
 """In both of its alphabets."""
 _EVERY_KEY = (
-    'DeleteRange names no range; if it is to delete every key, name an empty one: {"range": {}}, or '
+    'DeleteRange requires a range; to delete every key, pass an empty one: {"range": {}}, or '
     "`range.prefix=` in a query"
 )
 
@@ -67,7 +67,7 @@ def read_revision(header: str, text: str) -> int:
     Raises InvalidArgument."""
     if text.isdecimal() and len(text) <= len(str(NUMBER_MAX)) and int(text) <= NUMBER_MAX:
         return int(text)
-    raise invalid(f"{header} is {text[:50]!r}, and nothing had that number")
+    raise invalid(f"{header} must be a revision or sequence number, not {text[:50]!r}")
 
 
 @cache
@@ -86,7 +86,7 @@ def fields_of(message: Descriptor) -> Mapping[str, FieldDescriptor]:
 def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise ValueError("an object has a name twice")
+        raise ValueError("an object has a duplicate key")
     return found
 
 
@@ -95,7 +95,7 @@ def _check(message: Descriptor, found: object, name: str, depth: int = 0) -> Non
     if not isinstance(found, dict):
         raise invalid(f"{name} is not a JSON object")
     if depth == DEPTH_MAX:
-        raise invalid(f"{name} lies too deep: {DEPTH_MAX} objects may be in each other")
+        raise invalid(f"{name} is nested too deeply; the limit is {DEPTH_MAX} levels")
     known: set[str] = set()
     for each, value in found.items():
         field = fields_of(message).get(each)

@@ -107,7 +107,7 @@ async def reached(route: Route, pacing: Callable[[], Pacing]) -> Endpoint:
 async def _leave(leader: KnownLeader, endpoint: Endpoint, relay: _Relay) -> None:
     """Ends a call once another node leads."""
     await leader.is_another_than(endpoint)
-    relay.end(RequestError.of(Reason.CONNECTION_LOST, "the node behind the gateway leads no more"))
+    relay.end(RequestError.of(Reason.CONNECTION_LOST, "the upstream node is no longer the leader"))
 
 
 class _Relay:
@@ -209,7 +209,7 @@ def _told(status: grpc.aio.AioRpcError) -> Headers:
     if not any(name == _DETAILS for name, _ in metadata):
         if status.code() in _LOST:
             return trailers_of(
-                RequestError.of(Reason.CONNECTION_LOST, "the node behind the gateway was lost")
+                RequestError.of(Reason.CONNECTION_LOST, "the connection to the upstream node was lost")
             )
         if status.code() in _NAMES_PEER:
             return trailers(status.code(), status.code().value[1], ())

@@ -103,8 +103,15 @@ class Rest:
         if path in names_of_rpcs() and verb == "POST":
             raise Problem(415, "UNIMPLEMENTED", _PROTOCOLS)
         if allowed := "POST" if path in names_of_rpcs() else ", ".join(found):
-            raise Problem(405, "METHOD_NOT_ALLOWED", f"{path} takes {allowed}", headers={"Allow": allowed})
-        raise Problem(404, "NOT_FOUND", f"there is nothing at {path}; /openapi.json says what there is")
+            raise Problem(
+                405,
+                "METHOD_NOT_ALLOWED",
+                f"method not allowed; {path} supports {allowed}",
+                headers={"Allow": allowed},
+            )
+        raise Problem(
+            404, "NOT_FOUND", f"no route matches {path}; see /openapi.json for the available routes"
+        )
 
     def _begin(self, request: Request, method: MethodDescriptor, upload: Upload) -> Call:
         """Starts a REST or Connect call. Raises Problem, KvraftError."""
@@ -173,7 +180,7 @@ async def _events(
             _refuse_others("key", asked)
             events = streams.changes(caller, kv_pb2.KeyRange(start=asked.key, end=asked.key + b"\0"), last)
         case _:
-            raise Problem(406, "NOT_ACCEPTABLE", "there are no events of this: ask for messages, or for keys")
+            raise Problem(406, "NOT_ACCEPTABLE", "event streams are available only for messages and keys")
     return await streams.Events(open_streams, events).begin()
 
 
@@ -181,7 +188,7 @@ def _refuse_others(name: str, asked: Message) -> None:
     """Refuses what says more than whose changes are asked for: events are of all of them, and whole."""
     for field, _ in asked.ListFields():
         if field.name != name:
-            raise invalid(f"{field.json_name} is nothing that events heed: leave it out")
+            raise invalid(f"{field.json_name} is not supported for event streams; omit it")
 
 
 def let_in(origins: Sequence[str], app: ASGIApp) -> ASGIApp:

@@ -231,5 +231,5 @@ async def _heard(socket: WebSocket) -> str:
         raise WebSocketDisconnect(message.get("code", 1_000))
     text: str | None = message.get("text")
     if text is None:
-        raise invalid("a request is a text, and no binary message")
+        raise invalid("requests must be sent as text messages, not binary")
     return text

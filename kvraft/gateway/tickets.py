@@ -68,7 +68,12 @@ class Tickets:
     async def _respond(self, request: Request) -> Response:
         if request.method not in ("POST", "DELETE"):
             allowed = "POST, DELETE"
-            raise Problem(405, "METHOD_NOT_ALLOWED", f"{PATH} takes {allowed}", headers={"Allow": allowed})
+            raise Problem(
+                405,
+                "METHOD_NOT_ALLOWED",
+                f"method not allowed; {PATH} supports {allowed}",
+                headers={"Allow": allowed},
+            )
         self._check_origin(request)
         path = request.query_params.get("path", "")
         if path and not _COOKIE_PATH.fullmatch(path):

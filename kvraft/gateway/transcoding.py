@@ -45,7 +45,7 @@ def request_of(route: Route, path: Mapping[str, bytes], query: bytes, body: byte
     elif route.body:
         read(body or b"{}", getattr(message, route.body)).SetInParent()
     elif body:
-        raise invalid(f"{route.verb} {route.template} takes no body")
+        raise invalid(f"{route.verb} {route.template} does not accept a request body")
     found: dict[str, Any] = {}
     in_query: dict[tuple[str, ...], bytes] = {}
     for name, value in _pairs(query):
@@ -78,7 +78,7 @@ def _put(found: dict[str, Any], message: Descriptor, name: str, value: bytes) ->
         names.append(field.name)
     field = _field(message, last, name)
     if field.message_type is not None and has_fields(field.message_type):
-        raise invalid(f"{name} has fields: name one, such as {name}.x")
+        raise invalid(f"{name} is a message; set one of its fields, as in {name}.FIELD")
     if field.is_repeated:
         found.setdefault(field.name, []).append(_as_json(field, name, value))
     else:
@@ -112,7 +112,7 @@ def body_of(route: Route, response: Message) -> tuple[bytes, str]:
     value: Any = response
     for name in route.response_body.split("."):
         if isinstance(getattr(value, name), Message) and not value.HasField(name):
-            raise Problem(404, "KEY_NOT_FOUND", "there is no such key")
+            raise Problem(404, "KEY_NOT_FOUND", "key not found")
         value = getattr(value, name)
     return value, OCTETS
 

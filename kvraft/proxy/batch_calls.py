@@ -127,4 +127,6 @@ def _fail(attempts: Sequence[_Attempt], status: grpc.aio.AioRpcError) -> None:
 
 
 def _lost() -> grpc.aio.AioRpcError:
-    return failed(grpc.StatusCode.UNAVAILABLE, "the batch in which it travelled ended before its answer")
+    return failed(
+        grpc.StatusCode.UNAVAILABLE, "the batch containing this request ended without a response to it"
+    )

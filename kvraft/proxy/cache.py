@@ -103,7 +103,7 @@ class _Copy:
         try:
             await self._follow(await self._read())
         except (KvraftError, _FullError) as error:
-            _log.info("nothing is cached for a while", prefix=repr(self.prefix), problem=str(error))
+            _log.info("cache temporarily disabled", prefix=repr(self.prefix), problem=str(error))
         finally:
             self.header = None
             self.rows.clear()
@@ -151,7 +151,7 @@ class _Copy:
         self._size_bytes += size_bytes
         self._totals.size_bytes += size_bytes
         if self._totals.size_bytes > BYTES_MAX:
-            raise _FullError(f"all copies together have {BYTES_MAX:,} bytes, which is the most")
+            raise _FullError(f"the cache exceeds its limit of {BYTES_MAX:,} bytes")
 
 
 class _FullError(Exception):

@@ -128,7 +128,7 @@ async def _serve(
                 serving.cancel()
                 await asyncio.gather(serving, return_exceptions=True)
             if isinstance(error, OSError | ValueError) and settings.tls_cert_file is not None:
-                raise TlsError(f"{settings.tls_cert_file} cannot be shown: {error}") from None
+                raise TlsError(f"cannot load the certificate {settings.tls_cert_file}: {error}") from None
             raise
         tasks.create_task(asyncio.wait_for(serving, None))  # from now on its failure is that of the process
         return new
@@ -140,7 +140,7 @@ async def _serve(
             try:
                 before, server = server, await start()
             except TlsError as error:
-                _log.error("certificate refused; the one before stays in use", error=str(error))
+                _log.error("certificate refused; the previous one remains in use", error=str(error))
                 continue
             before.shutdown()
             await asyncio.sleep(_GOAWAY_S)

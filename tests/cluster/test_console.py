@@ -100,25 +100,25 @@ def test_every_page_shows_what_there_is_and_nothing_that_was_written_to_somebody
     lease_id = client.lease.grant(600).lease_id
     client.kv.put(b"online/ann", b"", lease_id=lease_id)
     for url, wanted in {
-        "/": "nothing is wrong",
-        "/node?id=1": "Not flushed yet",
+        "/": "no alarms",
+        "/node?id=1": "Unflushed data",
         "/queues": "bob",
         "/queues?order=live_bytes": 'aria-sort="descending"',
         "/queue?user=bob&device=phone": "3",
         "/user": "Users",
         "/user?user=ann": "team",
-        "/user?user=nobody": "There is no such user",
+        "/user?user=nobody": "User not found",
         "/keys": "online/",
         "/keys?prefix=config/": "b/",
         "/key?key=config/a": "&#34;a&#34;: [",
         "/leases": str(lease_id),
         f"/lease?id={lease_id}": "online/ann",
-        "/auth": "Rights do not count",
-        "/auth?can=write:keys:": "Yes, you may.",
+        "/auth": "Auth is disabled",
+        "/auth?can=write:keys:": "Allowed.",
         "/audit": "Audit",
-        "/audit?verify=yes": "are as they were written",
+        "/audit?verify=yes": "passed verification",
         "/backups": "Download a backup",
-        "/tasks": "No node catches up",
+        "/tasks": "No node is catching up",
     }.items():
         assert wanted in visitor.go(url), url
         assert (visitor.status, SECRET in visitor.page) == (HTTPStatus.OK, False), url
@@ -185,11 +185,11 @@ def test_a_value_is_saved_only_over_what_was_seen(client: SyncClient, visitor: V
     visitor.go("/key?key=edited")
     edit = visitor.hidden | {"value": '{\r\n  "limit": 2\r\n}'}
     client.kv.put(b"edited", b'{"limit":5}')
-    assert "Somebody else has changed it" in visitor.go("/do/put_key?key=edited", edit)
+    assert "modified while you were editing" in visitor.go("/do/put_key?key=edited", edit)
     assert '<div class="removed">-  &#34;limit&#34;: 5</div>' in visitor.page
     confirmed = visitor.hidden
     client.kv.put(b"edited", b'{"limit":6}')
-    assert "was not done" in visitor.go("/do/put_key?key=edited", confirmed)
+    assert "was not applied" in visitor.go("/do/put_key?key=edited", confirmed)
     assert visitor.status == HTTPStatus.CONFLICT
     assert "revision" in visitor.do("/do/put_key?key=edited", form=edit)
     found = client.kv.get(b"edited").kv
@@ -223,30 +223,30 @@ def test_a_range_is_deleted_but_for_what_was_written_meanwhile(client: SyncClien
     assert "1,200 keys" in visitor.go("/do/delete_keys?prefix=old/")
     confirmed = visitor.hidden | {"typed": "old/"}
     client.kv.put(keys[-1], b"new")
-    assert "1,000 keys are gone. 200 are there" in visitor.go("/do/delete_keys?prefix=old/", confirmed)
+    assert "1,000 keys were deleted. 200 remain" in visitor.go("/do/delete_keys?prefix=old/", confirmed)
     assert client.kv.get(keys[-1]).kv is not None
-    assert "200 keys are gone." in visitor.do("/do/delete_keys?prefix=old/", "old/")
+    assert "200 keys were deleted." in visitor.do("/do/delete_keys?prefix=old/", "old/")
 
 
 def test_what_is_a_users_is_seen_to(client: SyncClient, visitor: Visitor) -> None:
     lease_id = client.lease.grant(600).lease_id
     client.sessions.open("eve", "phone", lease_id)
     client.messages.send("bob", to="eve", text="hi")
-    assert "1 sessions are closed" in visitor.do("/do/revoke_sessions?user=eve")
+    assert "1 sessions were closed" in visitor.do("/do/revoke_sessions?user=eve")
     queue = "user=eve&device=phone"
     assert "1 messages" in visitor.go(f"/do/purge_queue?{queue}")
-    assert "something else" in visitor.go(f"/do/purge_queue?{queue}", visitor.hidden | {"typed": "ann"})
+    assert "does not match" in visitor.go(f"/do/purge_queue?{queue}", visitor.hidden | {"typed": "ann"})
     assert client.messages.queue("eve", "phone").queue.live == 1
-    assert "1 messages are gone" in visitor.do(f"/do/purge_queue?{queue}", "eve")
+    assert "1 messages were deleted" in visitor.do(f"/do/purge_queue?{queue}", "eve")
     client.messages.send("bob", to="eve", text="bad")
     for _ in range(20):
         client.messages.acknowledge("eve", "phone", nacks=[(2, "no")])
     assert "bad" not in visitor.go(f"/queue?{queue}")
     assert "<td>no</td>" in visitor.page
-    assert "1 messages are queued again" in visitor.do(f"/do/redrive_dead_letters?{queue}")
+    assert "1 messages were requeued" in visitor.do(f"/do/redrive_dead_letters?{queue}")
     visitor.go("/do/erase_user?user=eve")
     visitor.go("/do/erase_user?user=eve", visitor.hidden | {"typed": "eve", "note": "request 17"})
-    assert "rows are gone" in visitor.page
+    assert "rows were erased" in visitor.page
     assert "request 17" in visitor.go("/tasks")
     assert "request 17" in visitor.go("/audit?user=eve&what=erase-user")
     assert "request 17" not in visitor.go("/audit?user=bob")
@@ -261,12 +261,12 @@ def test_a_lease_ends_with_its_keys(client: SyncClient, visitor: Visitor) -> Non
 
 def test_the_cluster_is_operated(client: SyncClient, cluster: LocalCluster, visitor: Visitor) -> None:
     other = next(each for each in cluster.node_ids if each != cluster.leader())
-    assert f"Node {other} leads" in visitor.do(f"/do/transfer_leadership?id={other}")
+    assert f"Node {other} is the leader" in visitor.do(f"/do/transfer_leadership?id={other}")
     addresses = {"clients": "127.0.0.1:9", "peers": "127.0.0.1:10", "standby": "yes"}
     assert "kvraft serve --data-dir DIRECTORY --join " in visitor.do("/do/add_member", form=addresses)
-    assert "was not heard yet" in visitor.go("/tasks")
-    assert "no member any more" in visitor.do("/do/remove_member?id=4", "node 4")
-    assert "feature level" in visitor.do("/do/finalize_upgrade", "no way back")
+    assert "has not connected yet" in visitor.go("/tasks")
+    assert "was removed" in visitor.do("/do/remove_member?id=4", "node 4")
+    assert "feature level" in visitor.do("/do/finalize_upgrade", "finalize")
     visitor.go("/do/promote_member?id=1")
     subjects = [entry.subject for entry in client.admin.all_audit_entries()]
     assert any(subject.startswith("TransferLeadership") for subject in subjects)
@@ -291,7 +291,7 @@ def test_pages_of_others_do_nothing_here(client: SyncClient, console: Front, vis
         visitor.go(url, confirmed, **headers)
         assert visitor.status == HTTPStatus.FORBIDDEN, headers
     # Nor does what another visitor has seen, or a link.
-    assert "was not done" in Visitor(console).go(url, confirmed)
+    assert "was not applied" in Visitor(console).go(url, confirmed)
     visitor.go(f"{url}&{urlencode(confirmed)}")
     assert client.kv.get(b"config/a").kv is not None
     # Who follows a link from elsewhere asks again by themselves, and with their cookie.
@@ -338,7 +338,7 @@ def test_everybody_has_their_own_rights_and_the_console_none() -> None:
             for url in ("/audit", "/leases"):
                 sam.go(url)
                 assert sam.status == HTTPStatus.FORBIDDEN, url
-            assert "None is known" in sam.go("/backups")
+            assert "No scheduled backup was found" in sam.go("/backups")
             assert "Download" not in sam.page
 
             client.auth.delete_token(tokens["sam"].token_id)

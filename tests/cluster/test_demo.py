@@ -36,8 +36,8 @@ def test_the_whole_story_is_told_and_every_promise_holds(tmp_path: Path) -> None
     with demo(tmp_path) as process:
         output, _ = process.communicate(timeout=PATIENCE_S)
     assert process.returncode == 0, output
-    assert "BROKEN" not in output
-    assert re.search(r"^all \d+ promises held$", output, re.MULTILINE), output
+    assert "FAILED" not in output
+    assert re.search(r"^all \d+ checks passed$", output, re.MULTILINE), output
     # Plain text where there is no terminal, and the table is whole.
     assert "\x1b" not in output
     numbers = {
@@ -67,5 +67,5 @@ def test_who_stops_it_stops_the_nodes_as_well(tmp_path: Path) -> None:
                 process.send_signal(signal.SIGTERM)
         process.wait(PATIENCE_S)
     assert process.returncode == 1
-    assert "BROKEN the story comes to its end" in told
+    assert "FAILED the story comes to its end" in told
     assert not processes_with(str(tmp_path))

@@ -49,7 +49,7 @@ def main() -> None:
             value.fill(value.input_value().replace("100", "200"))
             client.kv.put(b"config/limits", b'{"messages":150,"devices":6,"groups":["team","family"]}')
             page.get_by_role("button", name="Save").click()
-            page.get_by_text("Somebody else").wait_for()
+            page.get_by_text("while you were editing").wait_for()
             page.screenshot(path=ROOT / "docs" / "operating" / "console-conflict.png")
         browser.close()
         stopped.set()

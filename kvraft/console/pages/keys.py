@@ -99,13 +99,13 @@ async def put_key(asked: Asked) -> Plan:
     """If nobody else has changed it."""
     name, form = asked.data("key"), asked.text("as")
     if form not in FORMS:
-        raise HTTPException(400, f"there is no form {form!r}")
+        raise HTTPException(400, f"unknown value format {form!r}")
     title, back = f"Save {shown(name)}", link("/key", key=name)
     fields = {"as": form, "value": asked.text("value"), "revision": asked.text("revision")}
     try:
         value = await off_loop(FORMS[form].read, fields["value"])
     except (ValueError, RecursionError) as error:
-        warning = f"This is not {form}: {error}"
+        warning = f"The value is not valid {form}: {error}"
         return Plan(title=title, effects=(), warning=warning, do=None, back=back, fields=fields)
     if len(value) > VALUE_BYTES_MAX:
         warning = f"The value has {len(value):,} bytes; the limit is {VALUE_BYTES_MAX:,}."
@@ -113,13 +113,15 @@ async def put_key(asked: Asked) -> Plan:
     kv = (await asked.client.kv.get(name)).kv
     seen, before = (0, b"") if kv is None else (kv.mod_revision, kv.value)
     effects = [
-        f"{len(before):,} bytes become {len(value):,}."
+        f"Value size: {len(before):,} bytes before, {len(value):,} after."
         if kv
-        else f"A key with {len(value):,} bytes is created."
+        else f"The key will be created with a value of {len(value):,} bytes."
     ]
     warning = ""
     if asked.number("revision") != seen:
-        warning = "Somebody else has changed it since you began. This is how yours differs from theirs."
+        warning = (
+            "The key was modified while you were editing. The diff compares your value with the current one."
+        )
     old, new = await off_loop(shown_as, before), await off_loop(shown_as, value)
     common = next(each for each in (form, *FORMS) if each in old and each in new)
 
@@ -127,7 +129,7 @@ async def put_key(asked: Asked) -> Plan:
         written = await asked.client.kv.compare_and_set(
             name, value, expected_revision=seen, lease_id=kv.lease_id if kv else 0
         )
-        return f"Saved, at revision {written.header.revision:,}." if written.succeeded else None
+        return f"Saved at revision {written.header.revision:,}." if written.succeeded else None
 
     return Plan(
         title=title,
@@ -147,22 +149,22 @@ async def delete_key(asked: Asked) -> Plan:
     name = asked.data("key")
     kv = (await asked.client.kv.get(name)).kv
     if kv is None:
-        raise HTTPException(404, "there is no such key")
+        raise HTTPException(404, "key not found")
 
     async def do() -> str | None:
         done = await asked.client.kv.compare_and_delete(name, expected_revision=kv.mod_revision)
-        return "The key is gone." if done.succeeded else None
+        return "The key was deleted." if done.succeeded else None
 
     return Plan(
         title=f"Delete {shown(name)}",
-        effects=(f"The key and its {len(kv.value):,} bytes are deleted.",),
+        effects=(f"The key and its value ({len(kv.value):,} bytes) will be deleted.",),
         do=do,
         back=link("/keys", prefix=name[: name.rfind(b"/") + 1]),
         seen=kv.mod_revision,
     )
 
 
-@action("Delete all of these", changes_keys)
+@action("Delete all matching keys", changes_keys)
 async def delete_keys(asked: Asked) -> Plan:
     """But for those that are written meanwhile."""
     prefix = asked.data("prefix")
@@ -172,12 +174,12 @@ async def delete_keys(asked: Asked) -> Plan:
     async def do() -> str:
         deleted = await _delete_unchanged(asked.client, KeyRange.prefix(prefix), seen)
         left = (await asked.client.kv.count(KeyRange.prefix(prefix))).count
-        kept = f" {left:,} are there: somebody has written among them since you looked." if left else ""
-        return f"{deleted:,} keys are gone.{kept}"
+        kept = f" {left:,} remain because of writes made after the preview." if left else ""
+        return f"{deleted:,} keys were deleted.{kept}"
 
     return Plan(
-        title=f"Delete all keys that begin with {shown(prefix)}" if prefix else "Delete all keys",
-        effects=(f"{found.count:,} keys and their values are deleted.",),
+        title=f"Delete all keys with prefix {shown(prefix)}" if prefix else "Delete all keys",
+        effects=(f"{found.count:,} keys and their values will be deleted.",),
         do=do,
         back=link("/keys", prefix=prefix[: prefix.rstrip(b"/").rfind(b"/") + 1]),
         seen=seen,

@@ -12,9 +12,9 @@ from kvraft.console.table import action, page
 
 ROWS = 50
 OF_NODES = {
-    AT_WORK: "a backup is being made",
-    DONE: "tells when the last scheduled backup was made",
-    LOADED: "a backup was loaded on trial this week",
+    AT_WORK: "marks a backup in progress",
+    DONE: "records the time of the last scheduled backup",
+    LOADED: "records this week's test restore of a backup",
 }
 """Those that the nodes hold themselves."""
 
@@ -54,13 +54,13 @@ async def revoke_lease(asked: Asked) -> Plan:
 
     async def do() -> str:
         revoked = await asked.client.lease.revoke(lease_id)
-        return f"The lease has ended, and {revoked.deleted:,} keys with it."
+        return f"The lease was revoked and {revoked.deleted:,} keys were deleted."
 
     return Plan(
         title=f"Revoke lease {lease_id}",
         effects=(
-            f"{'More than ' if found.more_keys else ''}{count:,} keys are deleted with it.",
-            "Whoever holds a lock, a leadership or sessions by it loses them.",
+            f"{'More than ' if found.more_keys else ''}{count:,} attached keys will be deleted.",
+            "Locks, election leaderships and sessions that use this lease will be lost.",
         ),
         do=do,
         back="/leases",

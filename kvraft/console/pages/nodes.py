@@ -71,7 +71,7 @@ def _node(member: Member, answers: Mapping[str, Status | KvraftError], rates: Ma
     problem = answers.get(member.client_address)
     if isinstance(problem, KvraftError):
         return Node(member, "down", None, None, str(problem))
-    return Node(member, "unknown", None, None, "it is not among the endpoints of this console")
+    return Node(member, "unknown", None, None, "the node is not listed in the console's --endpoints")
 
 
 @page("/", "Overview")
@@ -91,7 +91,7 @@ def _chosen(view: View, asked: Asked) -> Node:
     for each in view.nodes:
         if each.member.id == asked.number("id"):
             return each
-    raise HTTPException(404, f"node {asked.number('id')} is no member of the cluster")
+    raise HTTPException(404, f"node {asked.number('id')} is not a member of the cluster")
 
 
 def operates(**_: object) -> Grant:
@@ -99,7 +99,7 @@ def operates(**_: object) -> Grant:
     return Grant(Access.ADMIN, Resource.CLUSTER)
 
 
-@action("Let it lead", operates)
+@action("Make leader", operates)
 async def transfer_leadership(asked: Asked) -> Plan:
     """To one node."""
     view = await look(asked)
@@ -107,13 +107,13 @@ async def transfer_leadership(asked: Asked) -> Plan:
 
     async def do() -> str:
         header = await asked.client.cluster.transfer_leadership(chosen)
-        return f"Node {header.leader_id} leads."
+        return f"Node {header.leader_id} is the leader."
 
     return Plan(
-        title=f"Let node {chosen} lead",
+        title=f"Transfer leadership to node {chosen}",
         effects=(
-            f"Node {view.newest.header.leader_id or 'none'} leads now, in term {view.newest.header.term}.",
-            "Writes wait for a moment, and none is lost. Connected devices are served by the new leader.",
+            f"Current leader: {view.newest.header.leader_id or 'none'} (term {view.newest.header.term}).",
+            "Writes will pause briefly; none will be lost. Connected devices will move to the new leader.",
         ),
         do=do,
         back="/",
@@ -121,18 +121,18 @@ async def transfer_leadership(asked: Asked) -> Plan:
     )
 
 
-@action("Let it vote", operates)
+@action("Promote to voter", operates)
 async def promote_member(asked: Asked) -> Plan:
     """Of a standby."""
     chosen = _chosen(await look(asked), asked).member
 
     async def do() -> str:
         await asked.client.cluster.promote_member(chosen.id)
-        return f"Node {chosen.id} votes."
+        return f"Node {chosen.id} is now a voter."
 
     return Plan(
-        title=f"Let node {chosen.id} vote",
-        effects=("It counts for majorities from then on: writes may have to wait for it.",),
+        title=f"Promote node {chosen.id} to voter",
+        effects=("The node will count toward the quorum, so writes may have to wait for it.",),
         do=do,
         back=link("/node", id=chosen.id),
         seen=chosen.incarnation,
@@ -148,13 +148,14 @@ async def remove_member(asked: Asked) -> Plan:
 
     async def do() -> str:
         await asked.client.cluster.remove_member(chosen.id)
-        return f"Node {chosen.id} is no member any more. Stop it, and delete its data."
+        return f"Node {chosen.id} was removed. Stop it and delete its data directory."
 
     return Plan(
         title=f"Remove node {chosen.id}",
         effects=(
-            f"Node {chosen.id} at {chosen.client_address} leaves for ever; its id is never given again.",
-            f"{voters} voters are left: {max(0, (voters - 1) // 2)} of them may fail before writes stop.",
+            f"Node {chosen.id} at {chosen.client_address} will be removed permanently. Its ID cannot "
+            "be reused.",
+            f"{voters} voters will remain, tolerating the failure of {max(0, (voters - 1) // 2)}.",
         ),
         do=do,
         back="/",
@@ -180,17 +181,17 @@ async def add_member(asked: Asked) -> Plan:
             added.invitation,
         ]
         return (
-            f"Node {added.member.id} has a place. Start it with an empty data directory of its own:\n"
-            f"{shlex.join(command)}"
+            f"Node {added.member.id} was added. Start it with its own empty data "
+            f"directory:\n{shlex.join(command)}"
         )
 
     return Plan(
         title="Add a node",
         effects=(
-            f"A new node gets a place: clients reach it at {clients}, the other nodes at {peers}.",
-            "It is sent everything, and only keeps a copy until you let it vote."
+            f"A member will be added with client address {clients} and peer address {peers}.",
+            "It will replicate all data and remain a non-voting standby until you promote it."
             if is_standby
-            else "It is sent everything, and votes as soon as it keeps up.",
+            else "It will replicate all data and become a voter once it has caught up.",
         ),
         do=do,
         back="/",
@@ -210,12 +211,12 @@ async def finalize_upgrade(asked: Asked) -> Plan:
     return Plan(
         title="Finalize the upgrade",
         effects=(
-            f"The feature level goes from {planned.previous_level} to {planned.feature_level}: "
-            "what the new version brings may be used.",
-            "There is no way back: older versions do not start any more.",
+            f"The feature level will rise from {planned.previous_level} to {planned.feature_level}, "
+            "enabling the new version's features.",
+            "This cannot be undone: older versions will no longer start.",
         ),
         do=do,
         back="/",
         seen=planned.previous_level,
-        typed="no way back",
+        typed="finalize",
     )

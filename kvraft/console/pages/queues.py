@@ -31,7 +31,7 @@ async def queues(asked: Asked) -> Mapping[str, object]:
     """The deepest first."""
     order, first, after = asked.text("order", "live"), asked.number("first"), asked.text("after")
     if order not in ORDERS:
-        raise HTTPException(400, f"queues have no order by {order!r}")
+        raise HTTPException(400, f"queues cannot be sorted by {order!r}")
     found: list[Queue] = []
     token = after
     for _ in range(READS):
@@ -90,13 +90,14 @@ async def purge_queue(asked: Asked) -> Plan:
 
     async def do() -> str:
         purged = await asked.client.messages.purge(user, device)
-        return f"{purged.purged + purged.unscheduled:,} messages are gone."
+        return f"{purged.purged + purged.unscheduled:,} messages were deleted."
 
     return Plan(
         title=f"Purge the queue of {shown(user)}'s {shown(device)}",
         effects=(
-            f"{found.live:,} messages and {found.scheduled:,} scheduled ones are deleted, undelivered.",
-            "Messages that come in the meantime are deleted too. Dead letters stay.",
+            f"{found.live:,} queued and {found.scheduled:,} scheduled messages will be deleted "
+            "without delivery.",
+            "Messages that arrive before you confirm will also be deleted. Dead letters are kept.",
         ),
         do=do,
         back=link("/queue", user=user, device=device),
@@ -113,12 +114,14 @@ async def redrive_dead_letters(asked: Asked) -> Plan:
 
     async def do() -> str:
         done = await asked.client.messages.redrive(user, device)
-        left = f" {done.left:,} stay, as the queue is full." if done.left else ""
-        return f"{done.redriven:,} messages are queued again.{left}"
+        left = f" {done.left:,} dead letters remain because the queue is full." if done.left else ""
+        return f"{done.redriven:,} messages were requeued.{left}"
 
     return Plan(
         title=f"Redrive the dead letters of {shown(user)}'s {shown(device)}",
-        effects=(f"{found.dead_letters:,} messages go back to the end of the queue, with new numbers.",),
+        effects=(
+            f"{found.dead_letters:,} messages will be appended to the queue with new sequence numbers.",
+        ),
         do=do,
         back=link("/queue", user=user, device=device),
         seen=(await asked.client.sessions.list_devices(user)).device_set_revision,

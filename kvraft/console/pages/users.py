@@ -49,13 +49,13 @@ async def revoke_sessions(asked: Asked) -> Plan:
 
     async def do() -> str:
         revoked = await asked.client.sessions.revoke(name)
-        return f"{revoked.closed_sessions} sessions are closed, and no token from before is accepted."
+        return f"{revoked.closed_sessions} sessions were closed and all earlier tokens were revoked."
 
     return Plan(
         title=f"Log out {shown(name)} everywhere",
         effects=(
-            f"{len(sessions)} of {len(devices.devices)} devices are connected, and lose their sessions.",
-            "Tokens that were signed for this user until now are not accepted any more. Messages stay.",
+            f"{len(sessions)} of {len(devices.devices)} devices are connected and will lose their sessions.",
+            "All tokens issued to this user so far will be revoked. Messages are kept.",
         ),
         do=do,
         back=link("/user", user=name),
@@ -79,19 +79,20 @@ async def erase_user(asked: Asked) -> Plan:
     async def do() -> str:
         erased = await asked.client.admin.erase_user(name, note=asked.text("note"))
         return (
-            f"{erased.removed_rows:,} rows are gone for every reader; the files of the nodes follow (Tasks)."
+            f"{erased.removed_rows:,} rows were erased. The Tasks page tracks their removal from the "
+            "nodes' files."
         )
 
     return Plan(
         title=f"Erase {shown(name)}",
         effects=(
-            f"{len(devices.devices)} devices, {waiting:,} messages that wait for them, contacts, blocks and "
-            "memberships of groups are deleted for ever.",
-            "What this user has sent to others stays theirs.",
+            f"{len(devices.devices)} devices, {waiting:,} queued messages, and all contacts, blocks "
+            "and group memberships will be deleted permanently.",
+            "Messages that this user sent to others are kept.",
         ),
         do=do,
         back="/tasks",
         seen=devices.device_set_revision,
         typed=shown(name),
-        asks={"note": "Who asks, and why (for the audit entry)"},
+        asks={"note": "Requester and reason (for the audit log)"},
     )

@@ -20,7 +20,7 @@ async function refresh() {
     told.textContent = "live";
     told.classList.remove("late");
   } catch {
-    told.textContent = "no answer from the console";
+    told.textContent = "console unreachable";
     told.classList.add("late");
   }
 }

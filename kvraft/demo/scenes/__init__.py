@@ -13,15 +13,15 @@ from kvraft.demo.scenes import (
 )
 
 SCENES = (
-    ("Three nodes", cluster.play),
-    ("Bob is offline, and Alice writes to him", offline.play),
-    ("Bob has blocked Eve, and she writes to him", blocked.play),
-    ("One message, sent ten times at once through two nodes", tenfold.play),
-    ("Bob's phone reads, and the leader is killed in the middle (kill -9)", crash.play),
-    ("Bob's laptop comes later", laptop.play),
-    ("Four people chat in a group", chat.play),
-    ("The dead node comes back", restart.play),
-    ("The count", count.play),
+    ("Startup: a three-node cluster", cluster.play),
+    ("Offline delivery: Alice writes to Bob while he is offline", offline.play),
+    ("Blocking: Eve writes to Bob, who has blocked her", blocked.play),
+    ("Deduplication: one message is sent 10 times through two nodes", tenfold.play),
+    ("Failover: the leader is killed (kill -9) while Bob's phone receives", crash.play),
+    ("Multiple devices: Bob's laptop connects later", laptop.play),
+    ("Ordering: four users chat in a group", chat.play),
+    ("Recovery: the killed node restarts", restart.play),
+    ("Verification: accepted and delivered messages", count.play),
 )
 
 __all__ = ["SCENES"]

@@ -60,10 +60,10 @@ async def play(stage: Stage) -> None:
     for device in stage.devices:
         device.accepted += [result.message_id for writer, result in results if writer is not device]
     stage.screen.say(
-        f"{len(writers)} members with {len(stage.devices)} devices write and read {len(results)} messages "
-        f"at the same time, through nodes {' and '.join(map(str, stage.running_nodes))}"
+        f"{len(writers)} members with {len(stage.devices)} devices exchange {len(results)} "
+        f"messages concurrently through nodes {' and '.join(map(str, stage.running_nodes))}"
     )
     stage.screen.promise(
-        "every device got them in the same order: that in which they were accepted",
+        "every device received the messages in the order they were accepted",
         kept=all(device.tally().is_exact for device in stage.devices),
     )

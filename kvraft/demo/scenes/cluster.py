@@ -10,7 +10,7 @@ from kvraft.demo.stage import Stage
 async def play(stage: Stage) -> None:
     for node_id in stage.nodes.node_ids:
         stage.nodes.start(node_id)
-    stage.screen.say(f"each a process with a disk of its own: {stage.nodes.endpoints}")
+    stage.screen.say(f"each node is a process with its own data directory: {stage.nodes.endpoints}")
     leader = await stage.nodes.leader()
     stage.screen.say(f"node {leader.header.member_id} was elected leader in term {leader.header.term}")
     register = stage.client.sessions.register_device

@@ -35,11 +35,11 @@ async def play(stage: Stage) -> None:
         COLUMNS, [(name, *(f"{each:,}" for each in row)) for name, row in zip(names, rows, strict=True)]
     )
     screen.promise(
-        "nothing is lost, duplicated or out of order, and nobody got what was not theirs",
+        "no message was lost, duplicated, reordered or delivered to the wrong device",
         kept=all(tally.is_exact for tally in tallies),
     )
     screen.promise(
-        "each queue ever held what was accepted for it, and all of that is acknowledged", kept=law_holds
+        "each queue received exactly its accepted messages, and all were acknowledged", kept=law_holds
     )
     await check_state(stage, left=rows[-1][-1])
 
@@ -56,6 +56,6 @@ async def check_state(stage: Stage, left: int) -> None:
         f"messages left in queues: {left}, shared bodies left: {bodies}", kept=left == 0 and bodies == 0
     )
     stage.screen.promise(
-        f"`kvctl check` has looked at {checked_rows:,} rows and found {findings.total()} that break a law",
+        f"`kvctl check` scanned {checked_rows:,} rows and found {findings.total()} invariant violations",
         kept=findings.total() == 0 and checked_rows > 0,
     )

@@ -36,17 +36,17 @@ async def play(stage: Stage) -> None:
                     stage.nodes.kill(leader)
                     stage.killed_node = leader
                     screen.say(
-                        f"node {leader}, the leader, was killed: {KILL_AT} messages read, "
-                        f"{confirmed} of them acknowledged for certain"
+                        f"node {leader}, the leader, was killed: {KILL_AT} messages received, {confirmed} "
+                        "acknowledgements confirmed"
                     )
     longest_gap_s = max(after - before for before, after in pairwise(times_s))
     successor = (await stage.nodes.leader()).header
-    screen.say(f"node {successor.member_id} leads in term {successor.term}")
+    screen.say(f"node {successor.member_id} is the new leader in term {successor.term}")
     screen.say(
-        f"{len(phone.delivered) - KILL_AT} messages after that; "
-        f"the longest time without a message was {longest_gap_s * 1000:,.0f} ms"
+        f"{len(phone.delivered) - KILL_AT} more messages received; the longest delivery gap was "
+        f"{longest_gap_s * 1_000:,.0f} ms"
     )
     screen.promise(
-        f"all {total:,} came, in order, once",
+        f"all {total:,} messages arrived in order, exactly once",
         kept=phone.tally().is_exact and bool(stage.killed_node),
     )

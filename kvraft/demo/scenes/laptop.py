@@ -12,7 +12,7 @@ from kvraft.demo.stage import Stage
 
 async def play(stage: Stage) -> None:
     laptop = stage.bobs_laptop
-    stage.screen.say(f"node {stage.killed_node} is still dead")
+    stage.screen.say(f"node {stage.killed_node} is still down")
     began_s = time.perf_counter()
     receiver = stage.client.messages.receive("bob", "laptop", until_empty=True)
     with stage.screen.progress(laptop.name, laptop.awaited) as advance:
@@ -23,6 +23,7 @@ async def play(stage: Stage) -> None:
                 message.ack_soon()
     took_s = time.perf_counter() - began_s
     stage.screen.promise(
-        f"it gets its own {len(laptop.delivered):,}, in order, once, in {took_s:.1f} s",
+        f"the laptop received all {len(laptop.delivered):,} messages in order, exactly once, in "
+        f"{took_s:.1f} s",
         kept=laptop.tally().is_exact,
     )

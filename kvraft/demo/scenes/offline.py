@@ -25,7 +25,7 @@ async def play(stage: Stage) -> None:
     for device in bobs:
         device.accepted += [result.message_id for result in results]
     stage.screen.say(
-        f"{len(results):,} messages accepted in {took_s:.1f} s, each on the disks of a majority by then"
+        f"{len(results):,} messages accepted in {took_s:.1f} s, each durable on a majority of nodes"
     )
     queued = [await stage.next_seq(device) - 1 for device in bobs]
     stage.screen.promise(

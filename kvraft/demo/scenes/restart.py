@@ -13,11 +13,11 @@ async def play(stage: Stage) -> None:
     digests = await stage.nodes.digests()
     took_s = time.perf_counter() - began_s
     stage.screen.say(
-        f"node {stage.killed_node} has started, recovered its disk and caught up after {took_s:.1f} s"
+        f"node {stage.killed_node} restarted, recovered from disk and caught up in {took_s:.1f} s"
     )
     stage.killed_node = 0
     stage.screen.promise(
-        "the digest of the state is the same on every node: "
+        "the state digest is identical on every node: "
         + ", ".join(sorted({f"{digest:016x}" for digest in digests.values()})),
         kept=len(set(digests.values())) == 1,
     )

@@ -24,11 +24,11 @@ async def play(stage: Stage) -> None:
     first = sum(not answer.duplicate for answer in answers)
     revisions = {answer.header.revision for answer in answers}
     stage.screen.say(
-        f"through nodes {one} and {other}: {len(answers)} answers, {first} first, "
-        f"{len(answers) - first} that say duplicate"
+        f"through nodes {one} and {other}: {len(answers)} responses, {first} original, "
+        f"{len(answers) - first} marked as duplicates"
     )
     queued = await stage.next_seq(stage.carols_phone) - before
     stage.screen.promise(
-        f"queued for Carol: {queued}, and every answer names the same revision",
+        f"queued for Carol: {queued}; every response has the same revision",
         kept=(first, queued, len(revisions)) == (1, 1, 1),
     )

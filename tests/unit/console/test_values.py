@@ -58,7 +58,7 @@ def test_the_best_form_comes_first(value: bytes, forms: list[str]) -> None:
 
 def test_differences_are_told_by_line_and_not_for_ever() -> None:
     assert difference("a\nb", "a\nc") == ["@@ -1,2 +1,2 @@", " a", "-b", "+c"]
-    assert difference("a\n" * 3_000, "b") == ["@ 3,000 lines become 1: too many to be compared here"]
+    assert difference("a\n" * 3_000, "b") == ["@ too large to compare: 3,000 lines before, 1 after"]
 
 
 def test_what_cannot_be_seen_is_written_out() -> None:

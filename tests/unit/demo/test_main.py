@@ -30,10 +30,10 @@ async def without_a_leader(stage: Stage) -> None:
 @pytest.mark.parametrize(
     ("scenes", "exit_code", "last_line"),
     [
-        ([kept, kept], 0, "all 2 promises held"),
-        ([kept, broken, kept], 1, "1 of 3 promises were broken"),
-        ([kept, cut_short, kept], 1, "1 of 2 promises were broken"),
-        ([without_a_leader], 1, "1 of 1 promises were broken"),
+        ([kept, kept], 0, "all 2 checks passed"),
+        ([kept, broken, kept], 1, "1 of 3 checks failed"),
+        ([kept, cut_short, kept], 1, "1 of 2 checks failed"),
+        ([without_a_leader], 1, "1 of 1 checks failed"),
     ],
 )
 def test_only_promises_that_all_hold_are_a_success(

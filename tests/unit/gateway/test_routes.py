@@ -97,7 +97,7 @@ def test_there_is_another_verb_or_nothing() -> None:
         ("GET", "/v1/users/bob/devices/phone/messages", b"wait.seconds=1", b"", "wait has no fields"),
         ("GET", "/v1/keys", b"page_size=many", b"", "many"),
         ("GET", "/v1/keys", b"page_token=%80", b"", "page_token is not UTF-8"),
-        ("GET", "/v1/keys", b"", b"x", "takes no body"),
+        ("GET", "/v1/keys", b"", b"x", "does not accept a request body"),
         ("GET", "/v1/users/%FF/groups", b"", b"", "user_id is not UTF-8"),
         ("POST", "/v1/messages", b"", b"[1]", "not a JSON object"),
         ("POST", "/v1/messages", b"", b"{", "not JSON"),
@@ -105,8 +105,8 @@ def test_there_is_another_verb_or_nothing() -> None:
         ("POST", "/v1/messages", b"", b"[" * 10_000, "not JSON"),
         ("POST", "/v1/messages", b"", b'{"ttl": "1 day"}', "ttl"),
         ("POST", "/v1/messages", b"", b'{"mesage": {}}', "mesage"),
-        ("DELETE", "/v1/keys", b"", b"", "DeleteRange names no range"),
-        ("DELETE", "/v1/keys", b"limit=7", b"", "DeleteRange names no range"),
+        ("DELETE", "/v1/keys", b"", b"", "DeleteRange requires a range"),
+        ("DELETE", "/v1/keys", b"limit=7", b"", "DeleteRange requires a range"),
     ],
 )
 def test_what_is_wrong_is_named(verb: str, path: str, query: bytes, body: bytes, problem: str) -> None:
