@@ -199,7 +199,7 @@ def test_a_value_is_saved_only_over_what_was_seen(client: SyncClient, visitor: V
 
 def test_what_is_typed_wrongly_is_not_lost(visitor: Visitor) -> None:
     typed = {"as": "JSON", "value": '{"limit": }'}
-    assert "This is not JSON" in visitor.go("/do/put_key?key=typed", typed)
+    assert "The value is not valid JSON" in visitor.go("/do/put_key?key=typed", typed)
     assert visitor.hidden["value"] == typed["value"]
     assert "confirmation" not in visitor.hidden
     assert "Saved" in visitor.do("/do/put_key?key=typed", form=visitor.hidden | {"value": '{"limit": 1}'})
@@ -212,7 +212,7 @@ def test_a_key_of_any_bytes_is_made_and_deleted(client: SyncClient, visitor: Vis
     found = client.kv.get(key).kv
     assert found is not None
     assert found.value == b"\0\xff\n"
-    assert "gone" in visitor.do(f"/do/delete_key?{url}")
+    assert "was deleted" in visitor.do(f"/do/delete_key?{url}")
     assert client.kv.get(key).kv is None
 
 
@@ -234,7 +234,7 @@ def test_what_is_a_users_is_seen_to(client: SyncClient, visitor: Visitor) -> Non
     client.messages.send("bob", to="eve", text="hi")
     assert "1 sessions were closed" in visitor.do("/do/revoke_sessions?user=eve")
     queue = "user=eve&device=phone"
-    assert "1 messages" in visitor.go(f"/do/purge_queue?{queue}")
+    assert "1 queued" in visitor.go(f"/do/purge_queue?{queue}")
     assert "does not match" in visitor.go(f"/do/purge_queue?{queue}", visitor.hidden | {"typed": "ann"})
     assert client.messages.queue("eve", "phone").queue.live == 1
     assert "1 messages were deleted" in visitor.do(f"/do/purge_queue?{queue}", "eve")

@@ -67,5 +67,5 @@ def test_who_stops_it_stops_the_nodes_as_well(tmp_path: Path) -> None:
                 process.send_signal(signal.SIGTERM)
         process.wait(PATIENCE_S)
     assert process.returncode == 1
-    assert "FAILED the story comes to its end" in told
+    assert "FAILED the demo runs to completion" in told
     assert not processes_with(str(tmp_path))
