@@ -176,8 +176,16 @@ def test_what_is_not_served_is_refused_with_what_does_the_same(tell: Tell) -> No
     ("error", "code", "text"),
     [
         (Unavailable("", reason="NO_LEADER"), "UNAVAILABLE", "etcdserver: no leader"),
-        (Unavailable("gone", reason="CONNECT_FAILED"), "UNAVAILABLE", "gone"),
-        (Unavailable("gone", reason="UNAVAILABLE"), "UNAVAILABLE", "gone"),
+        (
+            Unavailable("gone", reason="CONNECT_FAILED"),
+            "UNAVAILABLE",
+            "the cluster is unavailable [CONNECT_FAILED]; nothing was applied",
+        ),
+        (
+            Unavailable("gone", reason="UNAVAILABLE"),
+            "UNAVAILABLE",
+            "the cluster is unavailable [UNAVAILABLE]; nothing was applied",
+        ),
         (DeadlineExceeded("", reason="DEADLINE_EXCEEDED"), "UNAVAILABLE", "etcdserver: request timed out"),
         (
             OutcomeUnknown("", reason="NO_LEADER"),
