@@ -98,7 +98,8 @@ async def find_serving(failover: Failover) -> bool:
     for _ in failover.addresses:
         endpoint = failover.endpoint
         call = endpoint.relay(_HEALTH, (), HEALTH_S)
-        with suppress(grpc.aio.AioRpcError):
+        # Writing to a call that has already timed out raises one of the last two.
+        with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError, grpc.aio.InternalError):
             await call.write(health_pb2.HealthCheckRequest().SerializeToString())
             await call.done_writing()
             if isinstance(answer := await call.read(), bytes):
