@@ -6,7 +6,9 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import NamedTuple, Protocol
 
 import structlog
@@ -20,6 +22,18 @@ _log = structlog.get_logger(__name__)
 SUCCEEDED = "OK"
 GIVEN_UP = "CANCELLED"
 """The caller did not wait for the end."""
+_IDLE_S = ContextVar("idle_s", default=0.0)
+"""The time that the running task's call has spent in `idle`."""
+
+
+@contextmanager
+def idle() -> Iterator[None]:
+    """Excludes a wait that the caller requested from the call's latency and from the slow call log."""
+    began_s = time.perf_counter()
+    try:
+        yield
+    finally:
+        _IDLE_S.set(_IDLE_S.get() + time.perf_counter() - began_s)
 
 
 class TracedCall(Protocol):
@@ -68,7 +82,7 @@ class CallMeter:
         self.under_way -= 1
         self.ended[outcome] += 1
         if running.began_s is not None:
-            took_s = time.perf_counter() - running.began_s
+            took_s = time.perf_counter() - running.began_s - _IDLE_S.get()
             self.seconds.note(took_s)
             if took_s >= self._meters.slow_s:
                 self._log_slow(outcome, took_s)

@@ -11,6 +11,7 @@ from kvraft.machine.users import queues
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.node.serving import Serving
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.meters import idle
 from kvraft.rpc.users.receive_requests import PULL_WAIT_S_MAX, pull_size, seconds
 from kvraft.v1 import message_pb2
 
@@ -35,7 +36,8 @@ async def pull(
             while not response.deliveries:
                 changed.clear()
                 async with asyncio.timeout_at(ends_at_s):
-                    await changed.wait()
+                    with idle():
+                        await changed.wait()
                 if node.is_stopping:
                     raise errors.shutting_down()
                 response = _look(node, request, size)
