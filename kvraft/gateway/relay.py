@@ -175,7 +175,7 @@ class _Relay:
             await self._call.done_writing()
             while (await self._receive())["type"] != "http.disconnect":
                 pass
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except (grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
             return  # the call has ended, and the other direction tells how
         except (ClientDisconnect, OSError):
             pass

@@ -134,18 +134,20 @@ async def messages(
     until they are acknowledged, by a call of its own. Raises KvraftError."""
     request.after_seq = max(request.after_seq, last or 0)
     request.ClearField("wait")  # the first pull returns at once and decides the HTTP status
-    failures = 0
+    failures, has_started = 0, False
     with caller.waiting() as way:
         while True:
             try:
                 events = await _pull(way, method_of(method), request)
             except KvraftError as error:
-                is_throttled = isinstance(error, ResourceExhausted) and request.HasField("wait")
+                is_throttled = isinstance(error, ResourceExhausted) and has_started
                 if not (is_retried(error) or is_throttled):
                     raise
                 failures += 1
+                # In a reconnect burst gRPC can drop a call silently; a short deadline detects that sooner.
+                request.ClearField("wait")
             else:
-                failures = 0
+                failures, has_started = 0, True
                 request.wait.FromMilliseconds(int(_RNG.uniform(*WAIT_S) * 1_000))
                 yield events or _COMMENT
                 del events

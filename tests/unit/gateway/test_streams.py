@@ -7,15 +7,16 @@ import gc
 import weakref
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from typing import Any
 
 import pytest
 
-from kvraft.client import InvalidArgument
+from kvraft.client import InvalidArgument, ResourceExhausted
 from kvraft.gateway import open_streams
 from kvraft.gateway.open_streams import OpenStreams
-from kvraft.gateway.streams import Events, changes
+from kvraft.gateway.streams import Events, changes, messages
 from kvraft.proxy.backend import Backend, Caller
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import kv_pb2, message_pb2
 from tests.fakes.one_node import one_node
 
 
@@ -95,3 +96,26 @@ def test_who_follows_keys_knows_where_to_go_on_also_where_nothing_changes() -> N
             await backend.close()
 
     asyncio.run(story())
+
+
+def test_a_failed_pull_is_retried_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    waits: list[bool] = []
+
+    async def pull(_way: Any, _method: Any, request: Any) -> bytes:
+        waits.append(request.HasField("wait"))
+        if len(waits) in (2, 3):
+            raise ResourceExhausted("", reason="RATE_LIMITED", retry_after_s=0)
+        return b""
+
+    async def story() -> None:
+        backend = Backend("127.0.0.1:1", None, 1.0)
+        method = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["PullMessages"]
+        request = message_pb2.PullMessagesRequest()
+        async with aclosing(messages(await backend.caller(""), method, request, None)) as events:
+            for _ in range(3):
+                await anext(events)
+        await backend.close()
+
+    monkeypatch.setattr("kvraft.gateway.streams._pull", pull)
+    asyncio.run(story())
+    assert waits == [False, True, False, False, True]
