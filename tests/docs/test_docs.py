@@ -43,7 +43,7 @@ NOT_RUN = {
     "deploying.md: it installs, as make install does",
     "etcd.md: tests/cluster/test_etcd.py does",
     "etcd.md: tests/unit/etcd/test_services.py does",
-    "kvctl.md: tests/cli/test_examples.py does",
+    "kvctl-commands.md: tests/docs/test_examples.py does",
     "kubernetes.md: needs Docker and a cluster",
     "kubernetes.md: needs a cluster",
     "deploying.md: needs systemd",
