@@ -1,10 +1,10 @@
-# How the contract looks over HTTP: google.api.Http rules in a file of their own, so that clients generated from
-# protos/ need nothing of Google's. grpc-gateway takes it as --grpc_api_configuration. docs/clients/rest.md explains it.
+# HTTP mapping of the gRPC API. The google.api.Http rules are kept out of protos/ so that generated clients do not
+# depend on googleapis. grpc-gateway accepts this file as --grpc_api_configuration. See docs/clients/rest.md.
 type: google.api.Service
 config_version: 3
 http:
   rules:
-    # Keys. `value` travels as it is, and not as JSON.
+    # Keys. `value` is sent as raw bytes, not JSON.
     - {selector: kvraft.v1.KvService.Put, put: "/v1/keys/{key=**}", body: value}
     - {selector: kvraft.v1.KvService.Get, get: "/v1/keys/{key=**}", response_body: kv.value}
     - {selector: kvraft.v1.KvService.Delete, delete: "/v1/keys/{key=**}"}
@@ -87,7 +87,7 @@ http:
     - {selector: kvraft.v1.PrekeyService.TakePrekeys, post: "/v1/users/{user_id}/prekeys:take", body: "*"}
     - {selector: kvraft.v1.PrekeyService.CountPrekeys, get: "/v1/users/{user_id}/prekeys"}
 
-    # What persons may ask of those who keep their data, and who asks.
+    # User export and erasure, and caller identity.
     - {selector: kvraft.v1.AdminService.ExportUser, get: "/v1/users/{user_id}:export", response_body: lines}
     - {selector: kvraft.v1.AdminService.EraseUser, delete: "/v1/users/{user_id}"}
     - {selector: kvraft.v1.AdminService.GetErasure, get: "/v1/erasures/{erasure_id}"}

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class AdminServiceStub:
-    """Whole users, and the state as a whole; served by every node.
+    """Exports and erases users, checks data integrity and reads the audit log. Served by every node.
     """
 
     def __init__(self, channel):
@@ -63,44 +63,45 @@ class AdminServiceStub:
 
 
 class AdminServiceServicer:
-    """Whole users, and the state as a whole; served by every node.
+    """Exports and erases users, checks data integrity and reads the audit log. Served by every node.
     """
 
     def ExportUser(self, request, context):
-        """Everything that is stored of a user, at one revision, as JSON lines: the user, devices,
-        sessions, contacts, blocks, groups, queued, scheduled and dead messages. Leaves an audit
-        entry. An unknown user: NOT_FOUND with reason USER_NOT_FOUND.
+        """Exports all of a user's data at one revision as JSON Lines. This covers the user, devices,
+        sessions, contacts, blocks, groups, queued and scheduled messages, and dead letters. Writes an
+        audit entry. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EraseUser(self, request, context):
-        """Removes every record of a user as one revision. Groups go on without them; one that
-        would have no owner gets its oldest admin, or else its oldest member, as owner. Messages they have sent that are
-        queued for others are those others' and stay. Idempotent; leaves an audit entry.
+        """Deletes all of a user's records in one revision. If a group loses its last owner, its oldest
+        admin, or else its oldest member, becomes owner. Messages the user sent remain in their
+        recipients' queues. The call is idempotent and writes an audit entry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetErasure(self, request, context):
-        """Tells how far the asked node has got rid of what was erased: its log, its state file.
+        """Reports whether erased data has been physically removed from this node's log and state files.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckState(self, request, context):
-        """Looks at every row of user data, at one revision, and reports what breaks a law: counters
-        of queues, dangling references, shared bodies without owners.
+        """Scans all user data at one revision for invariant violations. These include incorrect queue
+        counters, dangling references and orphaned message bodies.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListAuditEntries(self, request, context):
-        """Lists who was exported and erased when, and who changed what principals may do, newest first.
+        """Lists audit log entries, newest first. The log records exports, erasures, auth changes and
+        cluster operations.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -143,7 +144,7 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService:
-    """Whole users, and the state as a whole; served by every node.
+    """Exports and erases users, checks data integrity and reads the audit log. Served by every node.
     """
 
     @staticmethod

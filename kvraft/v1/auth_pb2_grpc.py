@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AuthServiceStub:
-    """Roles, principals and their tokens; served by every node. A change takes effect on a node as
-    soon as the node has applied it, also on open streams.
+    """Manages roles, principals, tokens and JWT issuers. Served by every node. A change takes effect on
+    each node as soon as it is applied there, including on open streams.
     """
 
     def __init__(self, channel):
@@ -99,92 +99,92 @@ class AuthServiceStub:
 
 
 class AuthServiceServicer:
-    """Roles, principals and their tokens; served by every node. A change takes effect on a node as
-    soon as the node has applied it, also on open streams.
+    """Manages roles, principals, tokens and JWT issuers. Served by every node. A change takes effect on
+    each node as soon as it is applied there, including on open streams.
     """
 
     def WhoAmI(self, request, context):
-        """Tells who calls, and what they may do.
+        """Returns the caller's identity and permissions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetAuth(self, request, context):
-        """Reads everything: roles, principals, and tokens without their secrets.
+        """Returns all roles, principals, issuers and tokens, without token secrets.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EnableAuth(self, request, context):
-        """Lets rights count from now on. As long as no token is valid that may change them:
-        FAILED_PRECONDITION with reason NO_ADMIN, since nobody could come in any more.
+        """Enables authentication and RBAC. To prevent a lockout, returns FAILED_PRECONDITION with reason
+        NO_ADMIN unless a valid token has permission to manage auth.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DisableAuth(self, request, context):
-        """Lets everybody do everything who reaches a node.
+        """Disables auth, giving full access to every client that can connect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateRole(self, request, context):
-        """Creates a role, or replaces all that it grants.
+        """Creates a role or replaces its grants.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteRole(self, request, context):
-        """Deletes a role. Whoever has it loses what it grants.
+        """Deletes a role. Principals with the role lose its permissions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdatePrincipal(self, request, context):
-        """Creates a principal, or replaces their roles.
+        """Creates a principal or replaces its roles and rate limit.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeletePrincipal(self, request, context):
-        """Deletes a principal and their tokens.
+        """Deletes a principal and its tokens.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateToken(self, request, context):
-        """Lets a token stand for a principal. The caller makes it, and only its digest is sent: no node
-        ever has the secret at rest.
+        """Registers a bearer token for a principal. The caller generates the token and sends only its
+        hash, so nodes never store the secret.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteToken(self, request, context):
-        """Ends a token.
+        """Revokes a token.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateIssuer(self, request, context):
-        """Lets end users in for whom an issuer has signed a token (JWT), or replaces its keys. Each may do
-        what is theirs, and nothing else.
+        """Registers or replaces a JWT issuer. End users who authenticate with its tokens can access only
+        their own data.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteIssuer(self, request, context):
-        """Lets nobody in any more for whom this issuer has signed.
+        """Deletes a JWT issuer. Its tokens are no longer accepted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -262,8 +262,8 @@ def add_AuthServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AuthService:
-    """Roles, principals and their tokens; served by every node. A change takes effect on a node as
-    soon as the node has applied it, also on open streams.
+    """Manages roles, principals, tokens and JWT issuers. Served by every node. A change takes effect on
+    each node as soon as it is applied there, including on open streams.
     """
 
     @staticmethod

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ClientServiceStub:
-    """Registers clients, whose numbered writes are applied exactly once.
+    """Registers clients so that writes with a request ID are applied exactly once.
     """
 
     def __init__(self, channel):
@@ -48,19 +48,18 @@ class ClientServiceStub:
 
 
 class ClientServiceServicer:
-    """Registers clients, whose numbered writes are applied exactly once.
+    """Registers clients so that writes with a request ID are applied exactly once.
     """
 
     def RegisterClient(self, request, context):
-        """Gives a client its id. Sent twice, it registers two clients; the one that nobody
-        uses expires.
+        """Allocates a client ID. A retry allocates a second ID, and the unused one expires.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UnregisterClient(self, request, context):
-        """Forgets a client and its answers. Unknown ids are forgotten already.
+        """Deletes a client's registration and stored responses. An unknown ID is not an error.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -88,7 +87,7 @@ def add_ClientServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ClientService:
-    """Registers clients, whose numbered writes are applied exactly once.
+    """Registers clients so that writes with a request ID are applied exactly once.
     """
 
     @staticmethod

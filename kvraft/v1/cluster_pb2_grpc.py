@@ -27,8 +27,8 @@ if _version_not_supported:
 
 
 class ClusterServiceStub:
-    """The state of the cluster as one node sees it, and who belongs to it. Members change one at
-    a time, through any node; a change is answered when it is committed.
+    """Reports status and manages membership. Any node accepts membership changes. They run one at a
+    time and return once committed.
     """
 
     def __init__(self, channel):
@@ -95,27 +95,27 @@ class ClusterServiceStub:
 
 
 class ClusterServiceServicer:
-    """The state of the cluster as one node sees it, and who belongs to it. Members change one at
-    a time, through any node; a change is answered when it is committed.
+    """Reports status and manages membership. Any node accepts membership changes. They run one at a
+    time and return once committed.
     """
 
     def Status(self, request, context):
-        """Answers at once from the asked node, whether or not there is a leader.
+        """Returns this node's status immediately, even without a leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def HashLog(self, request, context):
-        """Hashes committed entries of the asked node's log. Logs that hold the same entries have the
-        same hash, whichever node they are of.
+        """Hashes a range of committed log entries on this node. Identical entries have the same hash on
+        every node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Backup(self, request, context):
-        """Sends the whole state of the asked node at one revision, with every write that was
+        """Streams this node's complete state at one revision. The backup includes every write
         acknowledged before the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -123,65 +123,64 @@ class ClusterServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CompactState(self, request, context):
-        """Begins to copy the state of the asked node into a smaller file, without the pages that deleted
-        rows have left free. The node serves meanwhile; `compacted_bytes` of Status tells how far it
-        is. While it is under way: nothing more. Refused with reason NO_SPACE if the copy has no room.
+        """Starts compacting this node's state file to reclaim free pages. The node keeps serving, and
+        Status reports progress in `compacted_bytes`. Has no effect if a compaction is running. Fails
+        with reason NO_SPACE if the disk cannot hold the copy.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddMember(self, request, context):
-        """Gives a new node a place in the cluster, and what it has to be started with. It is sent
-        everything, and votes as soon as it keeps up. Again with the same addresses, as long as
-        that node was not heard: the same place.
+        """Adds a learner and returns its invitation. The learner is promoted automatically once it has
+        caught up, unless it is a standby. Until it first connects, a retry with the same addresses
+        returns the same member.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateMember(self, request, context):
-        """Says where a member is reached, and how it is labelled.
+        """Updates a member's addresses or labels.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PromoteMember(self, request, context):
-        """Lets a learner vote that is a standby, or sooner than it would by itself.
+        """Promotes a learner to voter. Use it for a standby, or to promote ahead of automatic promotion.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReseedMember(self, request, context):
-        """Lets a member come back that has lost its data directory, or whose data is wrong: with an
-        empty one, which the others fill. It votes again when it keeps up. Refused with reason
-        NODE_RUNS while it is heard.
+        """Allows a member with lost or corrupt data to rejoin with an empty data directory. It votes
+        again once it has caught up. Fails with reason NODE_RUNS while the member is reachable.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveMember(self, request, context):
-        """Takes a node out of the cluster for ever. The leader may be removed too: another one
-        then leads. Refused with reason MAJORITY_AT_RISK if those who are left could not commit.
+        """Permanently removes a member. If it is the leader, another member takes over. Fails with reason
+        MAJORITY_AT_RISK if the removal would cause quorum loss.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Has another voter lead. Answered when one does.
+        """Transfers leadership to another voter. Returns once there is a new leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def FinalizeUpgrade(self, request, context):
-        """Raises the feature level of the cluster to the highest that a member can do, once every node
-        runs the new version. There is no way back: older versions do not start any more. Refused with
-        reason MEMBER_TOO_OLD, which names who cannot do that level.
+        """Raises the cluster's feature level to the highest that a member supports. This is irreversible:
+        older versions can no longer start. Fails with reason MEMBER_TOO_OLD, naming the members
+        concerned, unless every member supports that level.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -254,8 +253,8 @@ def add_ClusterServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ClusterService:
-    """The state of the cluster as one node sees it, and who belongs to it. Members change one at
-    a time, through any node; a change is answered when it is committed.
+    """Reports status and manages membership. Any node accepts membership changes. They run one at a
+    time and return once committed.
     """
 
     @staticmethod

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class ContactServiceStub:
-    """Contacts and block lists; served by every node. Every RPC names one user who must have
-    a device, or it fails: NOT_FOUND with reason USER_NOT_FOUND.
+    """Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
+    USER_NOT_FOUND unless the user has a registered device.
     """
 
     def __init__(self, channel):
@@ -79,67 +79,67 @@ class ContactServiceStub:
 
 
 class ContactServiceServicer:
-    """Contacts and block lists; served by every node. Every RPC names one user who must have
-    a device, or it fails: NOT_FOUND with reason USER_NOT_FOUND.
+    """Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
+    USER_NOT_FOUND unless the user has a registered device.
     """
 
     def UpdateContact(self, request, context):
-        """Creates or changes a contact. With an `etag` that is not the contact's: ABORTED with
-        reason ETAG_MISMATCH. More than 10,000 contacts: RESOURCE_EXHAUSTED with reason
-        TOO_MANY_CONTACTS.
+        """Creates or updates a contact. A mismatched `etag` returns ABORTED with reason ETAG_MISMATCH.
+        Exceeding 10,000 contacts returns RESOURCE_EXHAUSTED with reason TOO_MANY_CONTACTS.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BatchUpdateContacts(self, request, context):
-        """The same for up to 500 contacts as one revision: all of them or none.
+        """Atomically creates or updates up to 500 contacts in one revision. Errors are the same as for
+        UpdateContact.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetContact(self, request, context):
-        """Reads a contact. None: NOT_FOUND with reason CONTACT_NOT_FOUND.
+        """Reads a contact. An unknown contact returns NOT_FOUND with reason CONTACT_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteContact(self, request, context):
-        """Deletes a contact. Idempotent: what does not exist is none, whatever the etag.
+        """Deletes a contact. Deleting a missing contact succeeds regardless of `etag`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListContacts(self, request, context):
-        """Lists contacts by id; or, with `since_revision`, what changed after it. A revision that
-        is older than what is remembered of deletions (the last 10,000 of them), or that the
-        cluster has not reached: OUT_OF_RANGE with reason RESYNC_REQUIRED; list everything again.
-        Each page sees what was written since the page before; apply them in their order.
+        """Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future
+        or predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list
+        all contacts again in that case. Later pages reflect concurrent writes, so apply pages in
+        order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BlockUser(self, request, context):
-        """Blocks a user, for everything that is sent from the next revision on. The sender cannot
-        tell. More than 10,000 blocked users: RESOURCE_EXHAUSTED with reason TOO_MANY_BLOCKED.
+        """Blocks messages from a user, starting at the next revision. The sender cannot detect the block.
+        Exceeding 10,000 blocked users returns RESOURCE_EXHAUSTED with reason TOO_MANY_BLOCKED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UnblockUser(self, request, context):
-        """Ends a block. Idempotent.
+        """Unblocks a user. The call is idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListBlockedUsers(self, request, context):
-        """Lists blocked users by id.
+        """Lists blocked users by ID.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -197,8 +197,8 @@ def add_ContactServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ContactService:
-    """Contacts and block lists; served by every node. Every RPC names one user who must have
-    a device, or it fails: NOT_FOUND with reason USER_NOT_FOUND.
+    """Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
+    USER_NOT_FOUND unless the user has a registered device.
     """
 
     @staticmethod

@@ -26,10 +26,10 @@ if _version_not_supported:
 
 
 class GroupServiceStub:
-    """Groups and their members; served by every node. A call about a group that does not
-    exist: NOT_FOUND with reason GROUP_NOT_FOUND. An `actor_id` that may not do it:
-    PERMISSION_DENIED with reason NOT_ADMIN (or NOT_MEMBER, if no member at all); an empty
-    one is the application itself, which may do everything.
+    """Manages groups and their members. Served by every node. An unknown group returns NOT_FOUND with
+    reason GROUP_NOT_FOUND. An `actor_id` without the required role returns PERMISSION_DENIED with
+    reason NOT_ADMIN, or NOT_MEMBER for a non-member. An empty `actor_id` acts as the application and
+    skips group role checks.
     """
 
     def __init__(self, channel):
@@ -86,16 +86,16 @@ class GroupServiceStub:
 
 
 class GroupServiceServicer:
-    """Groups and their members; served by every node. A call about a group that does not
-    exist: NOT_FOUND with reason GROUP_NOT_FOUND. An `actor_id` that may not do it:
-    PERMISSION_DENIED with reason NOT_ADMIN (or NOT_MEMBER, if no member at all); an empty
-    one is the application itself, which may do everything.
+    """Manages groups and their members. Served by every node. An unknown group returns NOT_FOUND with
+    reason GROUP_NOT_FOUND. An `actor_id` without the required role returns PERMISSION_DENIED with
+    reason NOT_ADMIN, or NOT_MEMBER for a non-member. An empty `actor_id` acts as the application and
+    skips group role checks.
     """
 
     def CreateGroup(self, request, context):
-        """Creates a group. An id in use: ALREADY_EXISTS with reason GROUP_EXISTS. Members are
-        users with devices, else NOT_FOUND with reason USER_NOT_FOUND; none of them is in more
-        than 1,000 groups, else RESOURCE_EXHAUSTED with reason TOO_MANY_GROUPS.
+        """Creates a group. A duplicate ID returns ALREADY_EXISTS with reason GROUP_EXISTS. A member
+        without devices returns NOT_FOUND with reason USER_NOT_FOUND. Exceeding 1,000 groups per user
+        returns RESOURCE_EXHAUSTED with reason TOO_MANY_GROUPS.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -109,56 +109,58 @@ class GroupServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UpdateGroup(self, request, context):
-        """Changes a group's title or data. An admin's right. With an `etag` that is not the
-        group's: ABORTED with reason ETAG_MISMATCH.
+        """Updates a group's title or data. Requires a group admin or owner. A mismatched `etag` returns
+        ABORTED with reason ETAG_MISMATCH.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteGroup(self, request, context):
-        """Deletes a group. What is queued for its members stays. An owner's right. Idempotent: what
-        does not exist is none, whatever the etag.
+        """Deletes a group. Requires a group owner. Messages already queued are kept. Deleting a missing
+        group succeeds regardless of `etag`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddGroupMembers(self, request, context):
-        """Adds members, as one revision: all or, if one is unknown, would be in more than 1,000
-        groups, or the group would have more than 1,000 (RESOURCE_EXHAUSTED, reason GROUP_FULL),
-        none. Members already there keep their role. An admin's right.
+        """Adds members atomically in one revision. Requires a group admin or owner. Existing members keep
+        their roles. Fails if a user is unknown or would be in more than 1,000 groups. Exceeding 1,000
+        members returns RESOURCE_EXHAUSTED with reason GROUP_FULL.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveGroupMembers(self, request, context):
-        """Removes members; who is none already is passed over. An admin's right over members, an
-        owner's over admins and owners, and everybody's over themselves, also if they have left
-        already. The last owner, while others are left: FAILED_PRECONDITION with reason LAST_OWNER.
+        """Removes members, skipping users who are not in the group. Admins can remove ordinary members,
+        and owners can remove anyone. Users can always remove themselves, even if they have already
+        left. Removing the last owner while other members remain returns FAILED_PRECONDITION with
+        reason LAST_OWNER.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetGroupMemberRole(self, request, context):
-        """Changes a member's role. An owner's right. The last owner: FAILED_PRECONDITION with
-        reason LAST_OWNER. No member: NOT_FOUND with reason MEMBER_NOT_FOUND.
+        """Changes a member's role. Requires a group owner. Demoting the last owner returns
+        FAILED_PRECONDITION with reason LAST_OWNER. A non-member returns NOT_FOUND with reason
+        MEMBER_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListGroupMembers(self, request, context):
-        """Lists members by user id.
+        """Lists members by user ID.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListUserGroups(self, request, context):
-        """Lists the groups of a user by id. An unknown user: NOT_FOUND with reason USER_NOT_FOUND.
+        """Lists a user's groups by ID. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -221,10 +223,10 @@ def add_GroupServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class GroupService:
-    """Groups and their members; served by every node. A call about a group that does not
-    exist: NOT_FOUND with reason GROUP_NOT_FOUND. An `actor_id` that may not do it:
-    PERMISSION_DENIED with reason NOT_ADMIN (or NOT_MEMBER, if no member at all); an empty
-    one is the application itself, which may do everything.
+    """Manages groups and their members. Served by every node. An unknown group returns NOT_FOUND with
+    reason GROUP_NOT_FOUND. An `actor_id` without the required role returns PERMISSION_DENIED with
+    reason NOT_ADMIN, or NOT_MEMBER for a non-member. An empty `actor_id` acts as the application and
+    skips group role checks.
     """
 
     @staticmethod

@@ -99,7 +99,7 @@ class KvServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Get(self, request, context):
-        """Reads one key. A key that does not exist is an answer without `kv`, not an error.
+        """Reads one key. If the key does not exist, the call succeeds with `kv` unset.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -113,7 +113,7 @@ class KvServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteRange(self, request, context):
-        """Deletes keys of a range, in key order, atomically, at most `limit` of them.
+        """Atomically deletes up to `limit` keys of a range, in key order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -148,14 +148,14 @@ class KvServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Txn(self, request, context):
-        """Compares, then does one of two lists of operations, atomically, as one revision.
+        """Evaluates comparisons and runs one of two lists of operations, atomically and in one revision.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request_iterator, context):
-        """Follows the changes of keys, many watches on one stream.
+        """Streams changes to keys. One stream can carry many watches.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class LeaseServiceStub:
-    """Grants, keeps alive, ends and lists leases; served by every node.
+    """Grants, renews, revokes and lists leases. Served by every node.
     """
 
     def __init__(self, channel):
@@ -68,50 +68,50 @@ class LeaseServiceStub:
 
 
 class LeaseServiceServicer:
-    """Grants, keeps alive, ends and lists leases; served by every node.
+    """Grants, renews, revokes and lists leases. Served by every node.
     """
 
     def GrantLease(self, request, context):
-        """Grants a lease. An id that is in use: ALREADY_EXISTS with reason LEASE_EXISTS.
+        """Grants a lease. A duplicate ID returns ALREADY_EXISTS with reason LEASE_EXISTS.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def KeepAliveLease(self, request, context):
-        """Renews a lease to its full time to live. One that does not exist: NOT_FOUND with
-        reason LEASE_NOT_FOUND.
+        """Renews a lease for its full TTL. An unknown lease returns NOT_FOUND with reason
+        LEASE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def KeepAliveLeases(self, request_iterator, context):
-        """Renews many leases again and again; renewals that come together are one entry of
-        the log. A lease that does not exist is answered with `ttl_ms` 0.
+        """Renews leases over a stream. Concurrent renewals are batched into one log entry. An unknown
+        lease is reported with `ttl_ms` 0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RevokeLease(self, request, context):
-        """Ends a lease, its sessions, and deletes its keys, as one revision; of more than 10,000
-        keys and sessions the first 10,000, and the others soon after, as many at a time. One
-        that does not exist: NOT_FOUND with reason LEASE_NOT_FOUND.
+        """Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
+        are removed in one revision, and the rest shortly afterwards in batches of 10,000. An unknown
+        lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetLease(self, request, context):
-        """Tells how long a lease has to live, and its keys if they are asked for.
+        """Returns a lease's remaining TTL and, optionally, its keys.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListLeases(self, request, context):
-        """Lists leases in the order of their ids.
+        """Lists leases by ID.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -159,7 +159,7 @@ def add_LeaseServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class LeaseService:
-    """Grants, keeps alive, ends and lists leases; served by every node.
+    """Grants, renews, revokes and lists leases. Served by every node.
     """
 
     @staticmethod

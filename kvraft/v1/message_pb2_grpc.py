@@ -26,10 +26,10 @@ if _version_not_supported:
 
 
 class MessageServiceStub:
-    """Sends, receives and manages messages; served by every node, but for two things that only the leader
-    does. An ephemeral message is refused elsewhere: FAILED_PRECONDITION with reason NOT_LEADER, whose
-    metadata say in `leader_id` and `leader_address` whom to ask. And a device that is attached elsewhere is
-    answered `Closed`, which says the same, on a stream that stays.
+    """Sends, receives and manages messages. Served by every node, except that ephemeral sends and
+    streaming delivery require the leader. On a follower, an ephemeral send returns
+    FAILED_PRECONDITION with reason NOT_LEADER and the metadata `leader_id` and `leader_address`. An
+    attachment receives a `Closed` event with the same information, and its stream stays open.
     """
 
     def __init__(self, channel):
@@ -96,57 +96,61 @@ class MessageServiceStub:
 
 
 class MessageServiceServicer:
-    """Sends, receives and manages messages; served by every node, but for two things that only the leader
-    does. An ephemeral message is refused elsewhere: FAILED_PRECONDITION with reason NOT_LEADER, whose
-    metadata say in `leader_id` and `leader_address` whom to ask. And a device that is attached elsewhere is
-    answered `Closed`, which says the same, on a stream that stays.
+    """Sends, receives and manages messages. Served by every node, except that ephemeral sends and
+    streaming delivery require the leader. On a follower, an ephemeral send returns
+    FAILED_PRECONDITION with reason NOT_LEADER and the metadata `leader_id` and `leader_address`. An
+    attachment receives a `Closed` event with the same information, and its stream stays open.
     """
 
     def SendMessage(self, request, context):
-        """Queues a message for every device of a user, or of every member of a group. Answers
-        when a majority has it on disk. The same (sender, message id, destination) again within 24
-        hours gets the first answer with `duplicate`, whatever has become of the message; with
-        other content: INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A recipient without devices: NOT_FOUND
-        with reason USER_NOT_FOUND. All queues full: RESOURCE_EXHAUSTED with reason QUEUE_FULL.
-        A sender who is not in the group: PERMISSION_DENIED with reason NOT_MEMBER.
+        """Queues a message for every device of a user or of a group's members. Returns once the message
+        is durable on a majority. For 24 hours, a retry with the same sender, message ID and
+        destination returns the original response with `duplicate` set, even if the message is no
+        longer queued.
+
+        Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
+        recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If all queues are full,
+        returns RESOURCE_EXHAUSTED with reason QUEUE_FULL. A sender outside the group receives
+        PERMISSION_DENIED with reason NOT_MEMBER.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BatchSendMessages(self, request, context):
-        """The same for up to 100 messages, each by itself, in order.
+        """Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
+        in SendMessage.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReceiveMessages(self, request_iterator, context):
-        """Delivers the messages of any number of devices as they come, and takes acknowledgements.
+        """Streams messages for any number of devices and accepts acknowledgements.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PullMessages(self, request, context):
-        """Reads the oldest messages of a queue, and waits for one if there is none. What is read
-        stays in the queue until it is acknowledged, and is read again until then. For scripts.
+        """Returns the oldest messages of a queue, with optional long polling. Messages remain queued and
+        are returned again until acknowledged. Intended for scripts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AcknowledgeMessages(self, request, context):
-        """Acknowledges messages: they are deleted. Unknown and earlier acknowledged numbers are
-        passed over. An epoch that is not that of the device's session (or 0, while there is one):
-        ABORTED with reason SESSION_SUPERSEDED, and nothing is acknowledged.
+        """Acknowledges and deletes messages. Sequence numbers that are no longer queued are skipped. If
+        `epoch` does not match the device's session (0 if it has none), acknowledges nothing and
+        returns ABORTED with reason SESSION_SUPERSEDED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetQueue(self, request, context):
-        """Tells how a queue stands. An unknown device: NOT_FOUND with reason DEVICE_NOT_FOUND.
+        """Returns a queue's statistics. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -160,7 +164,7 @@ class MessageServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PurgeQueue(self, request, context):
-        """Deletes all messages of a queue, also those that are scheduled.
+        """Deletes all messages in a queue, including scheduled ones.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -174,7 +178,7 @@ class MessageServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RedriveDeadLetters(self, request, context):
-        """Puts dead letters back at the end of their queue, with new numbers.
+        """Moves dead letters to the end of their queue with new sequence numbers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -254,10 +258,10 @@ def add_MessageServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class MessageService:
-    """Sends, receives and manages messages; served by every node, but for two things that only the leader
-    does. An ephemeral message is refused elsewhere: FAILED_PRECONDITION with reason NOT_LEADER, whose
-    metadata say in `leader_id` and `leader_address` whom to ask. And a device that is attached elsewhere is
-    answered `Closed`, which says the same, on a stream that stays.
+    """Sends, receives and manages messages. Served by every node, except that ephemeral sends and
+    streaming delivery require the leader. On a follower, an ephemeral send returns
+    FAILED_PRECONDITION with reason NOT_LEADER and the metadata `leader_id` and `leader_address`. An
+    attachment receives a `Closed` event with the same information, and its stream stays open.
     """
 
     @staticmethod

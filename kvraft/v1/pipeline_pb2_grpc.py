@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class PipelineServiceStub:
-    """Batches of commands and of reads, answered as they complete.
+    """Executes batches of writes, reads and calls, and responds in completion order.
     """
 
     def __init__(self, channel):
@@ -48,26 +48,24 @@ class PipelineServiceStub:
 
 
 class PipelineServiceServicer:
-    """Batches of commands and of reads, answered as they complete.
+    """Executes batches of writes, reads and calls, and responds in completion order.
     """
 
     def Pipeline(self, request_iterator, context):
-        """Every request is answered by one response with its tag, in the order of completion.
-        A node takes at most 64 requests of a stream at a time and reads no further until
-        some are answered (HTTP/2 flow control then holds the sender back), and begins none
-        while 4 MiB of answers wait to be taken. Errors that
-        concern one request are in its response; the stream goes on.
+        """Executes a stream of batches. Each request receives one response with the same tag, in
+        completion order. A node processes at most 64 requests per stream at a time, then applies
+        backpressure through HTTP/2 flow control. It also starts no request while 4 MiB of responses
+        are unread. A failed request is reported in its response and does not close the stream.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BatchCall(self, request, context):
-        """Unary calls of any methods, for the price of one. They are served side by side, each
-        as if it had come alone with the headers of this call: its own rights, limits, number
-        or key, and failure. Answers leave as they are ready, and the stream ends behind the
-        last. If it ends before, what was not answered may have been applied, unless the
-        ErrorInfo of its status has `unread`.
+        """Executes several unary calls concurrently in one RPC. Each call uses this RPC's metadata but
+        has its own authorization, limits, deduplication and result. Results are streamed as they
+        complete. If the stream ends early, calls without a result may have been applied, unless the
+        status's ErrorInfo metadata contains `unread`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -95,7 +93,7 @@ def add_PipelineServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PipelineService:
-    """Batches of commands and of reads, answered as they complete.
+    """Executes batches of writes, reads and calls, and responds in completion order.
     """
 
     @staticmethod

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class PrekeyServiceStub:
-    """A directory of prekeys; served by every node.
+    """Stores and distributes prekeys. Served by every node.
     """
 
     def __init__(self, channel):
@@ -53,14 +53,14 @@ class PrekeyServiceStub:
 
 
 class PrekeyServiceServicer:
-    """A directory of prekeys; served by every node.
+    """Stores and distributes prekeys. Served by every node.
     """
 
     def UploadPrekeys(self, request, context):
-        """Adds one-time prekeys of a device, and replaces its identity key, its signed prekey and its last
-        resorts. A one-time prekey that was uploaded before changes nothing, also if it was taken since.
-        More than 100 of an algorithm, or more than 4 algorithms: RESOURCE_EXHAUSTED with reason
-        TOO_MANY_PREKEYS. A device that has no identity key yet: FAILED_PRECONDITION with reason
+        """Adds one-time prekeys and replaces a device's identity key, signed prekey and last-resort
+        prekeys. Uploading a one-time prekey again has no effect, even after it was consumed. Exceeding
+        100 prekeys per algorithm or 4 algorithms returns RESOURCE_EXHAUSTED with reason
+        TOO_MANY_PREKEYS. A device without an identity key returns FAILED_PRECONDITION with reason
         IDENTITY_KEY_MISSING.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -68,16 +68,16 @@ class PrekeyServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TakePrekeys(self, request, context):
-        """Takes what one needs to write to the devices of a user: of each one prekey of each algorithm.
-        A one-time prekey is given to one caller, ever. Where none is left, or the actor has taken five
-        of the device within the hour, it is the last resort.
+        """Consumes one prekey per algorithm for each of a user's devices. A one-time prekey is returned
+        to only one caller. The last-resort prekey is returned instead if none remain, or if the actor
+        has already taken the device's prekeys 5 times within the hour.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CountPrekeys(self, request, context):
-        """Tells how many are left of each device, which uploads more when they become few.
+        """Returns the remaining prekey counts of a user's devices, so that they can replenish them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -110,7 +110,7 @@ def add_PrekeyServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PrekeyService:
-    """A directory of prekeys; served by every node.
+    """Stores and distributes prekeys. Served by every node.
     """
 
     @staticmethod

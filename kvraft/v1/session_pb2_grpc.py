@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class SessionServiceStub:
-    """Devices, sessions and presence; served by every node.
+    """Manages devices, sessions and presence. Served by every node.
     """
 
     def __init__(self, channel):
@@ -88,60 +88,58 @@ class SessionServiceStub:
 
 
 class SessionServiceServicer:
-    """Devices, sessions and presence; served by every node.
+    """Manages devices, sessions and presence. Served by every node.
     """
 
     def RegisterDevice(self, request, context):
-        """Adds a device to a user, and the user with it if this is the first one. A device that
-        is registered already gets the new label and nothing else happens. A seventh device:
-        RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES.
+        """Registers a device, creating the user if necessary. For an existing device, only the label is
+        updated. Exceeding 6 devices returns RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListDevices(self, request, context):
-        """Lists a user's devices. An unknown user: NOT_FOUND with reason USER_NOT_FOUND.
+        """Lists a user's devices. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveDevice(self, request, context):
-        """Removes a device with its session, its queue and its dead letters, as one revision. The
-        last one: FAILED_PRECONDITION with reason LAST_DEVICE (AdminService.EraseUser removes
-        users). An unknown one: NOT_FOUND with reason DEVICE_NOT_FOUND.
+        """Removes a device with its session, queue and dead letters in one revision. Removing the last
+        device returns FAILED_PRECONDITION with reason LAST_DEVICE; use AdminService.EraseUser instead.
+        An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def OpenSession(self, request, context):
-        """Opens the session of a device. Its epoch, the revision of the opening, is a fencing
-        token: the newest wins. An unknown device: NOT_FOUND with reason DEVICE_NOT_FOUND; a
-        lease that has ended: FAILED_PRECONDITION with reason LEASE_EXPIRED; with
-        FAIL_IF_OPEN and a session there: ALREADY_EXISTS with reason SESSION_OPEN.
+        """Opens a session for a device. Its epoch is the revision of this write and serves as a fencing
+        token. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND. An expired lease
+        returns FAILED_PRECONDITION with reason LEASE_EXPIRED. With FAIL_IF_OPEN, an existing session
+        returns ALREADY_EXISTS with reason SESSION_OPEN.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CloseSession(self, request, context):
-        """Closes a session. Idempotent: an older epoch, or no session at all, changes nothing and
-        succeeds.
+        """Closes a session. The call succeeds without changes if the epoch is outdated or no session
+        exists.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RevokeSessions(self, request, context):
-        """Logs out: closes the sessions of a user, or of one device, and records the time up to
-        which tokens are not accepted any more, at the user or at that device. Streams that
-        receive messages end with UNAUTHENTICATED and reason SESSION_REVOKED; queues are kept. An
-        unknown user or device: NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
+        """Logs out a user or one device by closing its sessions and revoking the tokens issued so far.
+        Message delivery ends with UNAUTHENTICATED and reason SESSION_REVOKED. Queues are kept. An
+        unknown user or device returns NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
 
-        If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2),
-        and the response is delayed until the next whole second, so that any token issued after it is
+        If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2), and
+        the response is delayed until the next whole second, so that any token issued after it is
         valid. Streams authenticated by a revoked JWT end with RIGHTS_CHANGED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -149,7 +147,8 @@ class SessionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetSession(self, request, context):
-        """Tells where a device is connected. No session: NOT_FOUND with reason SESSION_NOT_FOUND.
+        """Returns a device's session. A device without one returns NOT_FOUND with reason
+        SESSION_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -163,18 +162,18 @@ class SessionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def WatchSessions(self, request, context):
-        """Tells what happens to the sessions of some users, or of a lease, from a revision on
-        without a gap. One that is older than the history that is kept: OUT_OF_RANGE with
-        reason COMPACTED; a caller that does not read: ABORTED with reason SLOW_CONSUMER. Both
-        name the revision to resume from.
+        """Streams the session events of a set of users or a lease, without gaps. A start revision older
+        than the retained history returns OUT_OF_RANGE with reason COMPACTED. A client that reads too
+        slowly receives ABORTED with reason SLOW_CONSUMER. Both errors include the revision to resume
+        from.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetPresence(self, request, context):
-        """Tells who is online, or else the day of their last session. For a viewer whom a user
-        has blocked, the user is offline and was never seen.
+        """Returns each user's online status or last-seen day. A user who has blocked the viewer appears
+        offline and never seen.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -242,7 +241,7 @@ def add_SessionServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class SessionService:
-    """Devices, sessions and presence; served by every node.
+    """Manages devices, sessions and presence. Served by every node.
     """
 
     @staticmethod

@@ -45,9 +45,9 @@ _PROBLEM: Json = {
         "type": {"type": "string"},
         "title": {"type": "string"},
         "status": {"type": "integer"},
-        "detail": {"type": "string", "description": "What happened, and what to do."},
-        "reason": {"type": "string", "description": "See docs/reference/errors.md."},
-        "applied": {"enum": ["no", "unknown"], "description": "Whether a write may have happened."},
+        "detail": {"type": "string", "description": "Human-readable cause and remedy."},
+        "reason": {"type": "string", "description": "Error reason. See docs/reference/errors.md."},
+        "applied": {"enum": ["no", "unknown"], "description": "Whether a write may have been applied."},
         "violations": {"type": "object", "additionalProperties": {"type": "string"}},
     },
 }
@@ -159,8 +159,11 @@ class Document:
             said = {"application/x-ndjson": next(iter(said.values()))}
         problem = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
         operation["responses"] = {
-            "200": {"description": "It was done.", "content": said},
-            "default": {"description": "It was not, or nobody knows: see `applied`.", "content": problem},
+            "200": {"description": "The request succeeded.", "content": said},
+            "default": {
+                "description": "The request failed. Check `applied` before retrying a write.",
+                "content": problem,
+            },
         }
         return operation
 

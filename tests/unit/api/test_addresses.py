@@ -18,7 +18,7 @@ from kvraft.api.addresses import AddressError, check_socket
 def test_a_socket_that_cannot_be_made_is_refused_with_the_reason(
     name: str, reason: str, tmp_path: Path
 ) -> None:
-    with pytest.raises(AddressError, match=re.escape(f"{name} cannot be made: {reason}. Its directory")):
+    with pytest.raises(AddressError, match=re.escape(f"{name}: {reason}. Its directory")):
         check_socket(tmp_path / name)
 
 
