@@ -77,7 +77,7 @@ def test_what_nobody_knows_is_an_error_of_usage(run: Run) -> None:
 
 @pytest.mark.parametrize(
     ("endpoints", "told"),
-    [("http://{}", ""), ("http://{}/", ""), ("https://{}", "no authority of the nodes")],
+    [("http://{}", ""), ("http://{}/", ""), ("https://{}", "no CA certificate is configured")],
 )
 def test_endpoints_may_be_urls_of_http(run: Run, node: FakeNode, endpoints: str, told: str) -> None:
     node.put(b"k", b"v")

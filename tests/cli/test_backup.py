@@ -12,7 +12,7 @@ def test_a_key_that_is_too_short_is_an_error_of_usage(served: Served, tmp_path: 
     key, file = tmp_path / "key", tmp_path / "file"
     key.write_bytes(b"short")
     result = served.run("backup", "create", str(file), f"--encryption-key={key}")
-    assert (result.exit_code, "give 32 at least" in result.stderr) == (2, True)
+    assert (result.exit_code, "at least 32" in result.stderr) == (2, True)
     assert not file.exists()
 
 
