@@ -40,21 +40,26 @@ _KNOWN: Mapping[str, Json] = {
 }
 _PROBLEM: Json = {
     "type": "object",
+    "description": "An error response (RFC 9457 problem details).",
     "required": ["type", "title", "status", "detail", "reason", "applied"],
     "properties": {
-        "type": {"type": "string"},
-        "title": {"type": "string"},
-        "status": {"type": "integer"},
+        "type": {"type": "string", "description": "URI that identifies the type of error."},
+        "title": {"type": "string", "description": "Short summary of the error."},
+        "status": {"type": "integer", "description": "HTTP status code."},
         "detail": {"type": "string", "description": "Human-readable cause and remedy."},
         "reason": {"type": "string", "description": "Error reason. See docs/reference/errors.md."},
         "applied": {"enum": ["no", "unknown"], "description": "Whether a write may have been applied."},
-        "violations": {"type": "object", "additionalProperties": {"type": "string"}},
+        "violations": {
+            "type": "object",
+            "additionalProperties": {"type": "string"},
+            "description": "Error message for each invalid field.",
+        },
     },
 }
 
 
 def comments() -> dict[str, str]:
-    """What the contract says of each message, field and RPC, by full name."""
+    """Returns the comment of each proto declaration by full name, and of each file by path."""
     with tempfile.TemporaryDirectory() as directory:
         target = Path(directory) / "contract"
         files = sorted(str(each.relative_to(ROOT / "protos")) for each in (ROOT / "protos").rglob("*.proto"))
@@ -66,7 +71,9 @@ def comments() -> dict[str, str]:
     for file in found.file:
         for location in file.source_code_info.location:
             name = _name_at(file, list(location.path))
-            if name and location.leading_comments:
+            if list(location.path) == [file.SYNTAX_FIELD_NUMBER]:
+                told[file.name] = " ".join(location.leading_comments.split())
+            elif name and location.leading_comments:
                 told[f"{file.package}.{name}"] = " ".join(location.leading_comments.split())
     return told
 
@@ -92,7 +99,13 @@ def _tickets() -> Json:
     """The one path that the gateway serves without a gRPC method."""
     text = {"type": "string"}
     path = {"name": "path", "in": "query", "description": "The path of the cookie.", "schema": text}
-    ticket = {"name": "ticket", "in": "query", "required": True, "schema": text}
+    ticket = {
+        "name": "ticket",
+        "in": "query",
+        "required": True,
+        "description": "Ticket to delete.",
+        "schema": text,
+    }
     issued = {"application/json": {"schema": {"type": "object", "properties": {"ticket": text}}}}
     problem = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
     failed = {"description": "The request failed.", "content": problem}
@@ -211,9 +224,13 @@ class Document:
         return {"$ref": f"#/components/schemas/{name}"}
 
     def _described(self, field: FieldDescriptor) -> Json:
-        schema = self._value(field)
-        if field.is_repeated:
-            schema = {"type": "array", "items": schema}
+        if field.message_type is not None and field.message_type.GetOptions().map_entry:
+            value = self._value(field.message_type.fields_by_name["value"])
+            schema: Json = {"type": "object", "additionalProperties": value}
+        elif field.is_repeated:
+            schema = {"type": "array", "items": self._value(field)}
+        else:
+            schema = self._value(field)
         return {**schema, "description": self._comments.get(field.full_name, "")}
 
     def _value(self, field: FieldDescriptor) -> Json:
