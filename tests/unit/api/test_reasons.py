@@ -91,8 +91,8 @@ def test_a_table_of_errors_says_what_is_true(page: Path) -> None:
             assert (name, code, applied) == (name, Reason[name].code, Reason[name].applied)
 
 
-def test_there_are_tables_of_errors() -> None:
-    assert sum(len(ROW.findall(page.read_text())) for page in OTHERS) > 15
+def test_the_row_pattern_matches_every_reason_in_the_reference() -> None:
+    assert len(ROW.findall(errors_page.PATH.read_text())) == len(Reason)
 
 
 @pytest.mark.parametrize("path", sorted((ROOT / "protos").rglob("*.proto")), ids=lambda path: path.name)
