@@ -12,7 +12,7 @@ import pytest
 PATIENCE_S = 60
 STOPPING = """
 import os, signal, sys
-from kvraft import log_output, signals
+from kvraft.process import log_output, signals
 signals.handle()
 log_output.take_over("stderr")
 stopping = []
@@ -39,14 +39,17 @@ def test_the_second_signal_ends_at_once_and_says_so(first: str, second: str) -> 
 
 
 def test_a_signal_before_anything_was_begun_ends_in_good_order() -> None:
-    program = "import os, signal; from kvraft import signals; signals.handle(); os.kill(os.getpid(), {})"
+    program = (
+        "import os, signal; from kvraft.process import signals; signals.handle(); os.kill(os.getpid(), {})"
+    )
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         assert run(program.format(int(number))).returncode == 0
 
 
 def test_a_hangup_stays_ignored_where_it_was() -> None:
     program = (
-        "import os, signal; from kvraft import signals; signals.handle(); os.kill(os.getpid(), 1); exit(9)"
+        "import os, signal; from kvraft.process import signals; signals.handle(); "
+        "os.kill(os.getpid(), 1); exit(9)"
     )
     assert run(program, "nohup").returncode == 9
 
@@ -67,7 +70,7 @@ def test_nothing_of_the_program_is_imported_before_signals_are_handled() -> None
     ended = run(
         "import sys, kvraft.__main__; print(*sorted(m for m in sys.modules if m.startswith('kvraft')))"
     )
-    assert ended.stdout.split() == ["kvraft", "kvraft.__main__", "kvraft.process.signals", "kvraft.version"]
+    assert ended.stdout.split() == ["kvraft", "kvraft.__main__", "kvraft.version"]
 
 
 def _catches(pid: int, number: int) -> bool:
@@ -80,7 +83,7 @@ def _catches(pid: int, number: int) -> bool:
 def test_a_hangup_reloads_from_the_first_moment_unless_a_terminal_has_ended(*, is_terminal: bool) -> None:
     program = f"""
 import os, signal
-from kvraft import signals
+from kvraft.process import signals
 os.isatty = lambda _: {is_terminal}
 signals.handle(reloads=True)
 os.kill(os.getpid(), signal.SIGHUP)

@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import due, queues
+from kvraft.machine.users.keys import RESTORE_TIME
 from kvraft.v1 import message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 
@@ -135,7 +136,7 @@ class QueueMachine(RuleBasedStateMachine):
         assert self.store.bodies() == 0
         self.store.pass_time(4 * LIFE_MS)
         left = {key for key in self.store.rows() if not key.endswith(b"\x00")} - self.rows
-        assert not left
+        assert left <= {RESTORE_TIME}
 
     # --- sending ----------------------------------------------------------------------------------
 

@@ -56,7 +56,7 @@ def test_alerts_go_by_reasons_that_exist() -> None:
 def test_an_alert_is_tried_and_says_what_to_do(alert: str) -> None:
     assert len(re.findall(rf"alertname: {alert}\n +exp_alerts", CASES.read_text())) >= 1
     (section,) = re.findall(
-        rf"alert: {alert}\n(?:.+\n)+? +runbook: docs/monitoring\.md#(\w+)\n", RULES.read_text()
+        rf"alert: {alert}\n(?:.+\n)+? +runbook: docs/operating/monitoring\.md#(\w+)\n", RULES.read_text()
     )
     headings = {heading.lower() for heading in re.findall(r"^### (\w+)$", RUNBOOK.read_text(), re.MULTILINE)}
     assert section in headings
