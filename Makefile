@@ -69,15 +69,13 @@ protos-breaking: install ## Check protos/ for breaking changes against every rel
 
 .PHONY: docs
 docs: install ## Regenerate the reference pages and build the site in dist/docs/site
-	@$(BIN)/python -m tests.docs.errors_page
-	@$(BIN)/python -m tests.docs.client_tables
-	@$(BIN)/python -m tests.docs.metrics_page
-	@$(BIN)/python -m tests.docs.openapi_document
+	@set -e; for generator in errors_page client_tables metrics_page openapi_document api_pages limits_page \
+		configuration_page kvctl_page python_api; do $(BIN)/python -m tests.docs.$$generator; done
 	@$(MAKE) --no-print-directory site
 
 # Files that the pages link to.
 SITE := README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
-	kvraft/gateway/http.yaml \
+	kvraft/api/limits.py kvraft/gateway/http.yaml kvraft/gateway/metrics.py kvraft/gateway/openapi.json \
 	tests/cluster/client_faults.py $(wildcard clients/*/README.md) $(shell git ls-files examples)
 
 .PHONY: site
@@ -87,8 +85,7 @@ site: install tools
 	@cd dist/docs && $(abspath $(BIN))/zensical build --strict
 
 .PHONY: docs-check
-docs-check: site ## Check that the generated pages are current and all links resolve
-	@$(BIN)/python -m pytest -q tests/unit/api/test_reasons.py tests/unit/test_client_tables.py tests/unit/server/ops/test_metrics.py
+docs-check: site ## Check that all links resolve; `make test` checks that generated pages are current
 
 .PHONY: fmt
 fmt: install ## Format the code and apply lint fixes

@@ -1,4 +1,4 @@
-"""python -m tests.docs.trace_picture    draws docs/operating/trace.svg: a send that a real cluster has just served"""
+"""python -m tests.docs.trace_picture    draws docs/operating/trace.svg: a send on a real cluster"""
 
 from __future__ import annotations
 
