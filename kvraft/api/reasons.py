@@ -9,25 +9,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Literal
 
-from kvraft.api.limits import (
-    AHEAD_MS_MAX,
-    BLOCKED_MAX,
-    CONTACTS_MAX,
-    DAY_MS,
-    DEVICES_MAX,
-    GROUPS_MAX,
-    LIST_ANSWER_BYTES_MAX,
-    LIST_WORK_MAX,
-    MEMBERS_MAX,
-    NODE_WATCHES_MAX,
-    PREKEY_ALGORITHMS_MAX,
-    PREKEYS_MAX,
-    QUEUE_BYTES_MAX,
-    QUEUE_MESSAGES_MAX,
-    REMEMBERED_MS,
-    REQUEST_BYTES_MAX,
-    STREAM_WATCHES_MAX,
-)
+from kvraft.api import limits
 
 DOMAIN = "kvraft"
 """The domain of `google.rpc.ErrorInfo`."""
@@ -265,8 +247,8 @@ class Reason(Enum):
     )
     TOO_MUCH_WORK = _row(
         "RESOURCE_EXHAUSTED",
-        f"earlier commands reached the batch limit of {LIST_WORK_MAX:,} work units or "
-        f"{LIST_ANSWER_BYTES_MAX >> 10} KiB of responses",
+        f"earlier commands reached the batch limit of {limits.LIST_WORK_MAX:,} work units or "
+        f"{limits.LIST_ANSWER_BYTES_MAX >> 10} KiB of responses",
         "retry the command in a separate batch",
         action="repeat",
         number=9,
@@ -286,7 +268,8 @@ class Reason(Enum):
     )
     TOO_MANY_WATCHES = _row(
         "RESOURCE_EXHAUSTED",
-        f"limit of {STREAM_WATCHES_MAX:,} watches per stream or {NODE_WATCHES_MAX:,} ranges per node reached",
+        f"limit of {limits.STREAM_WATCHES_MAX:,} watches per stream "
+        f"or {limits.NODE_WATCHES_MAX:,} ranges per node reached",
         "open another stream or use another node",
     )
     LEASE_NOT_FOUND = _row(
@@ -300,7 +283,7 @@ class Reason(Enum):
     DEVICE_NOT_FOUND = _row("NOT_FOUND", "the user has no such device", "register it first", number=21)
     TOO_MANY_DEVICES = _row(
         "RESOURCE_EXHAUSTED",
-        f"limit of {DEVICES_MAX} devices per user reached",
+        f"limit of {limits.DEVICES_MAX} devices per user reached",
         "remove a device first",
         number=22,
     )
@@ -337,8 +320,8 @@ class Reason(Enum):
     )
     TOO_MANY_PREKEYS = _row(
         "RESOURCE_EXHAUSTED",
-        f"the device would have more than {PREKEYS_MAX} one-time prekeys per algorithm, or more than "
-        f"{PREKEY_ALGORITHMS_MAX} algorithms",
+        f"the device would have more than {limits.PREKEYS_MAX} one-time prekeys per algorithm, or more than "
+        f"{limits.PREKEY_ALGORITHMS_MAX} algorithms",
         "upload fewer; `CountPrekeys` returns the current counts",
         number=28,
     )
@@ -354,13 +337,13 @@ class Reason(Enum):
     )
     TOO_MANY_CONTACTS = _row(
         "RESOURCE_EXHAUSTED",
-        f"the user would have more than {CONTACTS_MAX:,} contacts",
+        f"the user would have more than {limits.CONTACTS_MAX:,} contacts",
         "delete some first",
         number=32,
     )
     TOO_MANY_BLOCKED = _row(
         "RESOURCE_EXHAUSTED",
-        f"the user would have blocked more than {BLOCKED_MAX:,} others",
+        f"the user would have blocked more than {limits.BLOCKED_MAX:,} others",
         "unblock some first",
         number=33,
     )
@@ -377,7 +360,7 @@ class Reason(Enum):
         "ALREADY_EXISTS", "a group with this ID already exists", "choose another ID", number=41
     )
     GROUP_FULL = _row(
-        "RESOURCE_EXHAUSTED", f"the group would have more than {MEMBERS_MAX:,} members", number=42
+        "RESOURCE_EXHAUSTED", f"the group would have more than {limits.MEMBERS_MAX:,} members", number=42
     )
     NOT_ADMIN = _row("PERMISSION_DENIED", "the actor's role in the group does not allow it", number=43)
     NOT_MEMBER = _row("PERMISSION_DENIED", "the actor or sender is not a member of the group", number=44)
@@ -389,7 +372,7 @@ class Reason(Enum):
     )
     MEMBER_NOT_FOUND = _row("NOT_FOUND", "the user is not a member of the group", number=46)
     TOO_MANY_GROUPS = _row(
-        "RESOURCE_EXHAUSTED", f"a user would be in more than {GROUPS_MAX:,} groups", number=47
+        "RESOURCE_EXHAUSTED", f"a user would be in more than {limits.GROUPS_MAX:,} groups", number=47
     )
 
     # --- rights ---------------------------------------------------------------------------------
@@ -451,13 +434,14 @@ class Reason(Enum):
     MESSAGE_ID_REUSED = _row(
         "INVALID_ARGUMENT",
         "the sender used this ID for another message to the same destination within "
-        f"{REMEMBERED_MS * 24 // DAY_MS} hours",
+        f"{limits.REMEMBERED_MS * 24 // limits.DAY_MS} hours",
         "use a unique ID for each message",
         number=50,
     )
     QUEUE_FULL = _row(
         "RESOURCE_EXHAUSTED",
-        f"all recipient queues are full ({QUEUE_MESSAGES_MAX:,} messages or {QUEUE_BYTES_MAX >> 20} MiB "
+        f"all recipient queues are full "
+        f"({limits.QUEUE_MESSAGES_MAX:,} messages or {limits.QUEUE_BYTES_MAX >> 20} MiB "
         "each)",
         "retry after the recipient has acknowledged messages",
         number=51,
@@ -468,7 +452,7 @@ class Reason(Enum):
     TIME_NOT_AHEAD = _row(
         "INVALID_ARGUMENT",
         "by the cluster's clock, the message has already expired or a timestamp is more than "
-        f"{AHEAD_MS_MAX // DAY_MS} days ahead",
+        f"{limits.AHEAD_MS_MAX // limits.DAY_MS} days ahead",
         number=53,
     )
 
@@ -490,7 +474,7 @@ class Reason(Enum):
     MESSAGE_TOO_LARGE = _row(
         "RESOURCE_EXHAUSTED",
         "the request is too large to be sent",
-        f"send at most {REQUEST_BYTES_MAX >> 20} MiB in one call",
+        f"send at most {limits.REQUEST_BYTES_MAX >> 20} MiB in one call",
     )
 
 

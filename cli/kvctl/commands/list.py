@@ -71,9 +71,7 @@ def list_(
     keys = _key_range(settings, prefix, start, end)
     paged = page_size is not None or page_token is not None
     if count and (paged or limit or reverse or keys_only):
-        raise click.UsageError(
-            "--count counts the whole range and cannot be combined with other listing options"
-        )
+        raise click.UsageError("--count cannot be combined with other listing options")
     if paged and limit:
         raise click.UsageError("--limit cannot be combined with pagination; use --page-size")
     without = ("value",) if keys_only else ()

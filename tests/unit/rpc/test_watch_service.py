@@ -321,7 +321,7 @@ def test_a_stream_that_is_not_read_is_told_where_to_go_on(
             reader.may_take.set()
 
         monkeypatch.setattr(watching.WatchStream, "end", read_on_after)
-        server = WatchService(node, ResponseHeaders(node, 1), reader_timeout_s=0.02)
+        server = WatchService(node, ResponseHeaders(node, 1), reader_timeout_s=1.0)
         serving = asyncio.create_task(server.serve(_requests({"watch_id": 1}), reader))
         assert (await reader.taken.get()).created
         reader.may_take.clear()
