@@ -79,7 +79,7 @@ class TracedNodes:
         addresses = ",".join(self.members[each].client_address for each in chosen)
         return UnaryClient(addresses, timeout_s=PATIENCE_S)
 
-    def start(self, node_id: int) -> None:
+    def start(self, node_id: int, *overrides: str) -> None:
         self.data_directory(node_id).parent.mkdir(exist_ok=True)
         self._log(node_id).write_bytes(b"")
         command = serve_command(
@@ -89,7 +89,7 @@ class TracedNodes:
             members=self.members,
         )
         flags = FLAGS if len(self.members) == 1 else (*FLAGS, ELECTION_TIMEOUT)
-        answer = self._ask("start", str(self._log(node_id)), *command[3:], *flags)
+        answer = self._ask("start", str(self._log(node_id)), *command[3:], *flags, *overrides)
         self._pids[node_id] = int(answer)
 
     def log(self, node_id: int) -> str:

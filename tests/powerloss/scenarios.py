@@ -45,9 +45,13 @@ def one_node(directory: Path, puts: int) -> Recording:
     """Created, written to, killed while it flushes and tidies up, started again, stopped in order."""
     load = Load(SEED)
     with TracedNodes(directory, 1) as nodes:
-        nodes.start(1)
+        # However slow the machine is, some writes in two segments are acknowledged before the first flush.
+        nodes.start(1, "--flush-interval-ms=600000")
 
         async def story() -> None:
+            await load.put(nodes.client(), 3, writers=1, large_bytes=70_000)
+            nodes.kill(1)
+            nodes.start(1)
             await load.put(nodes.client(), puts, large_bytes=70_000)
             nodes.kill(1)
             nodes.start(1)
