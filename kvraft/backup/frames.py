@@ -99,7 +99,7 @@ class FrameReader:
             raise BackupError("the backup is truncated")
         _, is_sealed, salt = _HEAD.unpack(head)
         if is_sealed and key is None:
-            raise BackupError("the backup is encrypted: specify its key file")
+            raise BackupError("the backup is encrypted: specify its key file with --encryption-key")
         if key is not None and not is_sealed:
             raise BackupError(
                 "the backup is not encrypted, so the key cannot authenticate it. Omit the key to use it "

@@ -60,7 +60,10 @@ def status(settings: Settings, *, check: bool) -> None:
         answers = client.cluster.status_of_all()
     show(settings, objects_of(answers), Table(COLUMNS, answers.items()), *_alarms(answers))
     if all(isinstance(answer, KvraftError) for answer in answers.values()):
-        raise Failure("no endpoint is reachable", exit_code=ExitCode.UNAVAILABLE, reason="UNAVAILABLE")
+        cause = next(iter(answers.values()))
+        raise Failure(
+            f"no endpoint is reachable: {cause}", exit_code=ExitCode.UNAVAILABLE, reason="UNAVAILABLE"
+        )
     found = [each for each in healths(answers) if not each.is_healthy]
     if check and found:
         problems = "\n".join(f"{each.endpoint}: {each.text}" for each in found)

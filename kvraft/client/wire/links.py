@@ -13,7 +13,8 @@ from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.wire.binding import PROCESS, Binding
 from kvraft.client.wire.token import Headers, ShownToken
 from kvraft.tls.credentials import CallerCredentials
-from kvraft.tls.files import TlsError, TlsFiles
+from kvraft.tls.files import TlsError
+from kvraft.tls.files import TlsFiles as TlsFiles  # noqa: PLC0414 - `kvraft.client` exports it from here
 
 _LOOK_INTERVAL_S = 2.0
 """How often the files are looked at, if there are calls."""

@@ -18,10 +18,9 @@ from ipaddress import IPv6Address, ip_address
 from typing import Any, TypeVar, cast, get_args
 
 from kvraft.api.addresses import listen
-from kvraft.config.values import LogLevel
 from kvraft.metrics import exposition
 from kvraft.metrics.http import HttpServer, Request, Response
-from kvraft.process.logs import set_log_level
+from kvraft.process.logs import LogLevel, set_log_level
 from kvraft.server.ops import debugging, readiness
 from kvraft.server.ops.metrics import METRICS, Seen, Subject
 from kvraft.server.ops.pulse import Pulse
