@@ -47,7 +47,9 @@ def test_as_json(run: Run, server: FakeServer) -> None:
 def test_no_endpoint_at_all_is_exit_code_3(run: Run) -> None:
     dead = dead_endpoint()
     result = run("--endpoints", dead, "status")
-    assert (result.exit_code, result.stderr) == (3, "kvctl: no endpoint is reachable\n")
+    assert result.exit_code == 3
+    assert result.stderr.startswith("kvctl: no endpoint is reachable: ")
+    assert "CONNECT_FAILED" in result.stderr
     assert dead in result.stdout
     result = run("--endpoints", dead, "status", "-o", "json")
     assert result.exit_code == 3
