@@ -8,6 +8,8 @@ PYTHON ?= $(shell for p in python3.14 python3.13 python3.12 python3.11 python3; 
 PUBLIC_PROTOS := $(wildcard protos/kvraft/v1/*.proto)
 GENERATED := kvraft/v1 kvraft/internal/v1 kvraft/etcd/v3
 PROTOS := $(foreach part,$(GENERATED),$(wildcard protos/$(part)/*.proto))
+# `install` builds the C extensions itself, so that warnings are visible.
+PIP_INSTALL := KVRAFT_COMPILE=0 $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
 .DEFAULT_GOAL := help
@@ -20,19 +22,20 @@ help: ## List the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 16
 
 .PHONY: install
-install: $(VENV)/.installed ## Install kvraft and the development tools into .venv
+install: $(VENV)/.installed ## Install kvraft and the development tools into .venv, and update the C extensions
+	@$(BIN)/python deploy/extensions.py
 
 $(VENV)/.installed: pyproject.toml
 	@test -n "$(PYTHON)" || { echo "kvraft needs Python 3.11 or newer (set PYTHON=...)" >&2; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@echo "installing kvraft into $(VENV) ..."
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'
+	@$(PIP_INSTALL) '.[dev]'
 	@touch $@
 
 # Large dependencies needed only by the tests and the documentation.
 $(VENV)/.installed-tools: $(VENV)/.installed
 	@echo "installing test and documentation tools ..."
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[tools]'
+	@$(PIP_INSTALL) '.[tools]'
 	@touch $@
 
 .PHONY: tools
@@ -122,13 +125,14 @@ test-newest: ## Run the unit tests on the newest Python (from conda-forge if not
 	fi; \
 	test -n "$$python" || { echo "SKIPPED: there is no Python $(NEWEST), and no micromamba to install it" >&2; exit 0; }; \
 	test -x $(VENV)/newest/bin/python || $$python -m venv $(VENV)/newest; \
-	$(VENV)/newest/bin/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'; \
+	KVRAFT_COMPILE=0 $(VENV)/newest/bin/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'; \
+	CFLAGS=-O0 $(VENV)/newest/bin/python deploy/extensions.py; \
 	$(VENV)/newest/bin/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal tests/unit
 
 .PHONY: test-oldest
 test-oldest: install ## Run the kvctl and storage tests on the oldest supported dependencies
 	@test -x $(VENV)/oldest/bin/python || $(BIN)/python -m venv $(VENV)/oldest
-	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,tracing]'
+	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
 	$(VENV)/oldest/bin/python -m pytest -m 'not nightly' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
@@ -189,7 +193,7 @@ chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)
 
 .PHONY: release
 release: install ## Reproducibly build the wheel, source archive and protobuf descriptors in dist/
-	@rm -rf dist && $(BIN)/python -m hatchling build
+	@rm -rf dist && KVRAFT_COMPILE=0 $(BIN)/python -m hatchling build
 	@$(PROTOC) --include_imports --include_source_info --descriptor_set_out=dist/kvraft.binpb $(PUBLIC_PROTOS)
 	@cd dist && sha256sum * > SHA256SUMS && cat SHA256SUMS
 
@@ -218,7 +222,7 @@ $(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go clients/go/
 	@go -C $(GENERATOR) build -o $@ .
 
 $(VENV)/.installed-bench: $(VENV)/.installed
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[bench]'
+	@$(PIP_INSTALL) '.[bench]'
 	@touch $@
 
 RUNS ?= 5
@@ -270,4 +274,4 @@ check: lint types protos-check protos-lint protos-breaking docs-check ## Run all
 
 .PHONY: clean
 clean: ## Remove .venv, build output and caches; keep data directories
-	rm -rf $(VENV) dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	rm -rf $(VENV) kvraft/_extensions dist .mypy_cache .ruff_cache .pytest_cache .hypothesis

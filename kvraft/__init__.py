@@ -27,9 +27,12 @@ Modules:
     v1, internal             code generated from protos/
     raft                     the consensus algorithm, without I/O
     process, metrics         process setup; Prometheus support
-    version                  the version number
+    version, compiled        the version number; the loader of the optional C extensions
 """
 
+from kvraft import compiled
 from kvraft.version import __version__
+
+compiled.install()
 
 __all__ = ["__version__"]

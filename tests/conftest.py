@@ -4,14 +4,23 @@ Every random test is the same in every run: the profile `fixed` derives its exam
 code, and few of them, since the next run would not see others. `make nightly` chooses the profile `fresh`,
 which tries more, and a seed, which it prints; an example that fails there is added to its test with
 `@example`.
+
+Tests patch functions and classes, so the test process runs the interpreted modules unless
+`KVRAFT_TEST_COMPILED=1`. Nodes in child processes use the compiled modules if they were built.
 """
 
 from __future__ import annotations
 
+import os
 import signal
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from kvraft import compiled
+
+if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
+    compiled.disable()
 
 settings.register_profile("fixed", derandomize=True, max_examples=40, database=None, deadline=None)
 settings.register_profile(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import shutil
 import subprocess
 import sys
@@ -21,7 +22,9 @@ pytestmark = pytest.mark.slow
 
 def built(source: Path, target: str, into: Path) -> Path:
     command = [sys.executable, "-m", "hatchling", "build", "--target", target, "--directory", str(into)]
-    subprocess.run(command, cwd=source, check=True, capture_output=True)
+    subprocess.run(
+        command, cwd=source, env=os.environ | {"KVRAFT_COMPILE": "0"}, check=True, capture_output=True
+    )
     (file,) = into.iterdir()
     return file
 

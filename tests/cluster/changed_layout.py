@@ -11,6 +11,8 @@ import struct
 import sys
 from pathlib import Path
 
+from kvraft import compiled
+
 LAYOUTS = (
     "leases._ROW",
     "records.HEADER",
@@ -21,6 +23,7 @@ LAYOUTS = (
 )
 
 if __name__ == "__main__":
+    compiled.disable()
     module_name, _, name = sys.argv.pop(1).rpartition(".")
     module = importlib.import_module(f"kvraft.machine.{module_name}")
     setattr(module, name, struct.Struct(getattr(module, name).format.translate(str.maketrans("<>", "><"))))

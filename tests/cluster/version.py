@@ -11,6 +11,9 @@ import sys
 from typing import NoReturn
 from unittest import mock
 
+import tests.interpreted  # noqa: F401
+
+# isort: split
 from kvraft.api import operations
 from kvraft.machine import kv
 from kvraft.machine.errors import UnknownCommandError

@@ -34,7 +34,7 @@ def buildah(*words: str | Path) -> str:
 def make_base(directory: Path) -> None:
     """Makes an image with Python and pip under the name that the Dockerfile has for it."""
     archive = directory / "base.tar"
-    packages = "--include=python3,python3-pip,ca-certificates"
+    packages = "--include=python3,python3-dev,python3-pip,ca-certificates"
     command = ["mmdebstrap", "--variant=minbase", packages, f"--customize-hook={AS_PYTHON_IMAGES_ARE}"]
     subprocess.run([*command, "trixie", archive, "http://deb.debian.org/debian"], check=True)
     container = buildah("from", "scratch")

@@ -20,6 +20,9 @@ from typing import Any
 
 import pytest
 
+import tests.interpreted  # noqa: F401
+
+# isort: split
 from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keyed_answers, kv, machine, txn

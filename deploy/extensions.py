@@ -1,0 +1,249 @@
+"""Builds the optional C extensions with Cython. `kvraft/compiled.py` describes and loads them.
+
+    python deploy/extensions.py [DIRECTORY]
+
+The default directory is the one in the checkout. A failure is reported as a warning, because kvraft also runs
+without extensions. `KVRAFT_COMPILE=0` skips the build; `CC`, `CFLAGS` and `LDFLAGS` have their usual meaning.
+Generated C files and binaries are cached by the hash of their inputs in `$XDG_CACHE_HOME/kvraft`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import runpy
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache, partial
+from importlib import metadata
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+LOADER = runpy.run_path(str(ROOT / "kvraft" / "compiled.py"))
+
+LIBRARIES = {"kvraft.transport.nghttp2": ["-l:libnghttp2.so.14"]}
+"""Linker arguments of the bindings. The versioned name needs only the library's runtime package."""
+MODULE_DIRECTIVES = (
+    "annotation_typing=False",  # C types come only from the .pxd files
+    "overflowcheck=True",  # C arithmetic raises instead of wrapping around
+    "auto_pickle=False",
+    "binding=False",
+)
+CACHE_SECONDS = 14 * 24 * 3600
+
+
+class BuildError(Exception):
+    """An extension cannot be built."""
+
+
+@dataclass(frozen=True)
+class Extension:
+    """A `.pyx` file, or a `.py` file with a `.pxd` file."""
+
+    source: Path
+
+    @property
+    def name(self) -> str:
+        """The name of the module."""
+        return ".".join(self.source.with_suffix("").parts)
+
+    @property
+    def is_binding(self) -> bool:
+        """Whether the module has no interpreted form."""
+        return self.source.suffix == ".pyx"
+
+    def hashes(self) -> list[str]:
+        """Returns `path=SHA-256` for the source and every declaration file that it depends on."""
+        found: set[Path] = set()
+        pending = {self.source, self.source.with_suffix(".pxd")}
+        while pending:
+            path = pending.pop()
+            if path not in found and (ROOT / path).exists():
+                found.add(path)
+                pending |= _cimports(path)
+        return [f"{path}={hashlib.sha256((ROOT / path).read_bytes()).hexdigest()}" for path in sorted(found)]
+
+    def cython(self) -> list[str]:
+        """Returns Cython's arguments."""
+        directives = () if self.is_binding else MODULE_DIRECTIVES
+        return ["-3", "-I.", f"--module-name={self.name}", *(f"-X{each}" for each in directives)]
+
+    def c_file(self) -> str:
+        """Returns the cache name of the C file, which all Python versions share."""
+        return f"{self.name}-{_key(_cython_version(), *self.cython(), *self.hashes())}.c"
+
+    def linker(self) -> list[str]:
+        """Returns the linker's arguments."""
+        return [*shlex.split(os.environ.get("LDFLAGS", "")), *LIBRARIES.get(self.name, [])]
+
+    def binary(self) -> str:
+        """Returns the file name of the shared library."""
+        abi = sysconfig.get_config_var("EXT_SUFFIX")
+        return f"{self.name}-{_key(self.c_file(), abi, sys.version, *compiler(), *self.linker())}.so"
+
+
+@cache
+def _cimports(path: Path) -> set[Path]:
+    text = (ROOT / path).read_text()
+    names = re.findall(r"^\s*cimport (kvraft[\w.]*)", text, re.MULTILINE)
+    for package, members in re.findall(r"^\s*from (kvraft[\w.]*) cimport (\([^)]*|.*)", text, re.MULTILINE):
+        names += [package, *(f"{package}.{member}" for member in re.findall(r"\w+", members))]
+    return {Path(*name.split(".")).with_suffix(".pxd") for name in names}
+
+
+def _key(*inputs: str) -> str:
+    return hashlib.sha256("\0".join(inputs).encode()).hexdigest()[:20]
+
+
+@cache
+def _cython_version() -> str:
+    try:
+        return metadata.version("cython")
+    except metadata.PackageNotFoundError:
+        raise BuildError("Cython is not installed") from None
+
+
+def extensions() -> list[Extension]:
+    """Returns the extensions for this platform, largest first."""
+    package = ROOT / "kvraft"
+    sources = [path.with_suffix(".py") for path in package.rglob("*.pxd") if path.with_suffix(".py").exists()]
+    if sys.platform == "linux":
+        sources += package.rglob("*.pyx")
+    sources.sort(key=lambda path: (-path.stat().st_size, path))
+    return [Extension(path.relative_to(ROOT)) for path in sources]
+
+
+def compiler() -> list[str]:
+    """Returns the command that compiles a C file into a shared library."""
+    linking = ["-bundle", "-undefined", "dynamic_lookup"] if sys.platform == "darwin" else ["-shared"]
+    # NDEBUG removes the C assertions in Python's headers. Python's assert statements remain.
+    flags = ["-O2", "-g0", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-DNDEBUG", "-w"]
+    program, extra = os.environ.get("CC") or "cc", os.environ.get("CFLAGS", "")
+    return [*shlex.split(program), *linking, *flags, *shlex.split(extra)]
+
+
+def is_wanted() -> bool:
+    """Returns whether the user wants extensions."""
+    return os.environ.get("KVRAFT_COMPILE") != "0"
+
+
+def obstacle() -> str | None:
+    """Returns why this system cannot build extensions, or None."""
+    if os.name != "posix" or sys.implementation.name != "cpython":
+        return "they need CPython on Linux or macOS"
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return "they do not support free-threaded Python"
+    if shutil.which(compiler()[0]) is None:
+        return f"the C compiler {compiler()[0]!r} was not found"
+    if not Path(sysconfig.get_path("include"), "Python.h").exists():
+        return "Python's header files are not installed"
+    return None
+
+
+def _run(*command: str | Path) -> None:
+    ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    if ran.returncode:
+        raise BuildError((ran.stdout + ran.stderr).strip()[-3000:] or f"{command[0]} failed")
+
+
+def _cached(file: Path, make: Callable[[Path], None]) -> Path:
+    """Creates `file` atomically unless it exists. Concurrent builds wait for each other."""
+    import fcntl
+
+    with open(f"{file}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not file.exists():
+            with tempfile.TemporaryDirectory(dir=file.parent) as scratch:
+                make(Path(scratch, file.name))
+                Path(scratch, file.name).replace(file)
+        file.touch()
+    return file
+
+
+def _build(extension: Extension, *, store: Path, target: Path) -> str | None:
+    """Puts the binary into `target`. Returns the error message on failure."""
+    hashes, binary = extension.hashes(), extension.binary()
+
+    def translate(output: Path) -> None:
+        _run(sys.executable, "-m", "cython", *extension.cython(), extension.source, "-o", output)
+        if extension.hashes() != hashes:
+            raise BuildError("the source changed during the build")
+
+    def link(output: Path) -> None:
+        c_file = _cached(store / extension.c_file(), translate)
+        includes = [f"-I{sysconfig.get_path(name)}" for name in ("include", "platinclude")]
+        _run(*compiler(), *includes, c_file, "-o", output, *extension.linker())
+
+    try:
+        _write(target / binary, _cached(store / binary, link).read_bytes())
+    except (BuildError, OSError) as error:
+        return str(error)
+    return None
+
+
+def _write(file: Path, content: bytes) -> None:
+    temporary = file.with_name(f"{file.name}.{os.getpid()}")
+    temporary.write_bytes(content)
+    temporary.replace(file)
+
+
+def _cache_directory(fallback: Path) -> Path:
+    """Returns the cache without its expired files, or `fallback` if it is not writable."""
+    try:
+        store = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvraft").resolve()
+        store.mkdir(parents=True, exist_ok=True)
+    except (OSError, RuntimeError):
+        return fallback
+    for file in store.glob("kvraft.*"):
+        with suppress(OSError):
+            if file.stat().st_mtime < time.time() - CACHE_SECONDS:
+                file.unlink()
+    return store if os.access(store, os.W_OK) else fallback
+
+
+def build(target: Path) -> None:
+    """Brings the extensions and the manifest in `target` up to date."""
+    if reason := obstacle():
+        raise BuildError(reason)
+    wanted = extensions()
+    lines = {each: f"{each.name} {each.binary()} {' '.join(each.hashes())}\n" for each in wanted}
+    missing = [each for each in wanted if not (target / each.binary()).exists()]
+    target.mkdir(parents=True, exist_ok=True)
+    if missing:
+        print(f"compiling {len(missing)} of {len(wanted)} C extensions ...", flush=True)
+        with (
+            tempfile.TemporaryDirectory() as scratch,
+            ThreadPoolExecutor(min(os.cpu_count() or 1, 8)) as pool,
+        ):
+            errors = pool.map(partial(_build, store=_cache_directory(Path(scratch)), target=target), missing)
+            for extension, error in zip(missing, errors, strict=True):
+                if error is not None:
+                    _warn(f"{extension.name} was not compiled: {error}")
+    built = [each for each in wanted if (target / each.binary()).exists()]
+    for file in {*target.glob("*.so")} - {target / each.binary() for each in built}:
+        file.unlink(missing_ok=True)
+    if any(not each.is_binding for each in {*wanted} - {*built}):
+        _warn("the state machine will run interpreted")
+        built = [each for each in built if each.is_binding]
+    _write(target / LOADER["MANIFEST"], "".join(lines[each] for each in built).encode())
+
+
+def _warn(message: str) -> None:
+    sys.stderr.write(f"warning: {message}\n")
+
+
+if __name__ == "__main__" and is_wanted():
+    try:
+        build(Path(sys.argv[1] if sys.argv[1:] else LOADER["directory"]()).resolve())
+    except (BuildError, OSError) as problem:
+        _warn(f"kvraft will run without C extensions, which is slower: {problem}")

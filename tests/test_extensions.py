@@ -1,0 +1,110 @@
+"""The build and the loader of the C extensions, on a miniature copy of the package."""
+
+from __future__ import annotations
+
+import os
+import runpy
+import shutil
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+OBSTACLE = runpy.run_path(str(ROOT / "deploy" / "extensions.py"))["obstacle"]()
+COPIED = (
+    *("pyproject.toml", "README.md", "LICENSE", "deploy/build_hook.py", "deploy/extensions.py"),
+    *("kvraft/__init__.py", "kvraft/compiled.py", "kvraft/version.py"),
+)
+WRITTEN = {
+    "kvraft/lower.py": "def value():\n    return 1\n",
+    "kvraft/lower.pxd": "cpdef int value()\n",
+    "kvraft/upper.py": "from kvraft.lower import value\n\ndef twice():\n    return 2 * value()\n",
+    "kvraft/upper.pxd": "from kvraft.lower cimport value\n",
+    "kvraft/binding.pyx": "NAME = 'binding'\n",
+}
+PROBE = """
+from importlib.util import find_spec
+from kvraft import compiled, upper
+assert compiled.in_use() == upper.__file__.endswith(".so")
+print(upper.twice(), compiled.in_use(), find_spec("kvraft.binding") is not None)
+"""
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        OBSTACLE is not None or sys.platform != "linux", reason="needs Linux and a C compiler"
+    ),
+]
+
+
+@pytest.fixture
+def tree(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+    for name, text in ({name: (ROOT / name).read_text() for name in COPIED} | WRITTEN).items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.getbasetemp() / "cache"))
+    monkeypatch.setenv("CFLAGS", "-O0")
+    monkeypatch.delenv("KVRAFT_COMPILE", raising=False)
+    monkeypatch.delenv("KVRAFT_PURE_PYTHON", raising=False)
+    return tmp_path
+
+
+def python(tree: Path, *arguments: str, **variables: str) -> str:
+    command = [sys.executable, "-B", *arguments]
+    ran = subprocess.run(
+        command, cwd=tree, env=os.environ | variables, capture_output=True, text=True, check=False
+    )
+    assert ran.returncode == 0, ran.stderr
+    return (ran.stdout + ran.stderr).strip()
+
+
+def test_an_edited_source_is_never_shadowed(tree: Path) -> None:
+    assert python(tree, "-c", PROBE) == "2 False False"
+    python(tree, "deploy/extensions.py")
+    assert python(tree, "-c", PROBE) == "2 True True"
+    assert python(tree, "-c", PROBE, KVRAFT_PURE_PYTHON="1") == "2 False True"
+    assert python(tree, "deploy/extensions.py") == ""
+
+    (tree / "kvraft/lower.py").write_text("def value():\n    return 2\n")
+    assert python(tree, "-c", PROBE) == "4 False True"
+    assert python(tree, "deploy/extensions.py") == "compiling 1 of 3 C extensions ..."
+    assert python(tree, "-c", PROBE) == "4 True True"
+
+    (tree / "kvraft/binding.pyx").write_text("NAME = 'edited'\n")
+    assert python(tree, "-c", PROBE) == "4 True False"
+
+
+def test_a_binding_that_fails_is_left_out_alone(tree: Path) -> None:
+    (tree / "kvraft/binding.pyx").write_text("cdef syntax error\n")
+    assert "warning: kvraft.binding was not compiled" in python(tree, "deploy/extensions.py")
+    assert python(tree, "-c", PROBE) == "2 True False"
+
+
+def test_a_module_that_fails_disables_all_modules(tree: Path) -> None:
+    (tree / "kvraft/upper.pxd").write_text("cdef syntax error\n")
+    assert "warning: kvraft.upper was not compiled" in python(tree, "deploy/extensions.py")
+    assert python(tree, "-c", PROBE) == "2 False True"
+
+
+@pytest.mark.parametrize(
+    ("variables", "is_compiled"),
+    [
+        ({}, True),
+        ({"KVRAFT_COMPILE": "0"}, False),
+        ({"CC": "no-such-compiler"}, False),
+        ({"CC": "false"}, False),
+    ],
+)
+def test_a_wheel_works_with_and_without_a_compiler(
+    tree: Path, variables: dict[str, str], is_compiled: bool
+) -> None:
+    python(tree, "-m", "hatchling", "build", "--target=wheel", **variables)
+    (wheel,) = (tree / "dist").iterdir()
+    assert wheel.name.endswith("-py3-none-any.whl") != is_compiled
+    shutil.rmtree(tree / "kvraft")
+    with zipfile.ZipFile(wheel) as files:
+        files.extractall(tree)
+    assert python(tree, "-c", PROBE) == f"2 {is_compiled} {is_compiled}"
