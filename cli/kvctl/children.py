@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from kvctl.signals import is_the_terminals, signal_of
+from kvctl.signals import handled, is_the_terminals
 from kvraft.api.copyable import Copyable
 
 
@@ -27,18 +27,22 @@ def exit_code_of(returncode: int) -> int:
 
 def run(command: Sequence[str], *, environment: Mapping[str, str], stdin: bytes) -> int:
     """Runs a command to its end and returns its exit code. Raises OSError, and ChildEnded after a signal."""
-    process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE)  # noqa: S603 - the user's own
-    interrupted = False
-    while True:
-        try:
-            process.communicate(None if interrupted else stdin)
-        except KeyboardInterrupt as interrupt:
-            interrupted = True
-            pass_on(process, signal_of(interrupt))
-            continue
-        break
+    received: list[int] = []
+    # Until the process exists, signals are only recorded: an exception would leave it running unattended.
+    with handled(lambda signum, _: received.append(signum)):
+        process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE)  # noqa: S603 - the user's
+        forwarded: list[int] = []
+
+        def forward(signum: int, _frame: object = None) -> None:
+            forwarded.append(signum)
+            pass_on(process, signum)
+
+        with handled(forward):
+            for signum in received:
+                forward(signum)
+            process.communicate(stdin)
     code = exit_code_of(process.returncode)
-    if interrupted:
+    if received or forwarded:
         raise ChildEnded(code)
     return code
 

@@ -32,15 +32,24 @@ class Interrupted(KeyboardInterrupt):
 @contextmanager
 def raised() -> Iterator[None]:
     """Within, a signal raises Interrupted where the main thread is. Afterwards all is as it was."""
-    before = {signum: signal.getsignal(signum) for signum in ENDING}
     hook = sys.unraisablehook
     sys.unraisablehook = partial(_redeliver, hook)
     try:
-        for signum in _not_ignored():
-            signal.signal(signum, _raise)
-        yield
+        with handled(_raise):
+            yield
     finally:
         sys.unraisablehook = hook
+
+
+@contextmanager
+def handled(action: Callable[[int, FrameType | None], None]) -> Iterator[None]:
+    """Installs a handler for the termination signals, and restores the previous handlers on exit."""
+    before = {signum: signal.getsignal(signum) for signum in ENDING}
+    try:
+        for signum in _not_ignored():
+            signal.signal(signum, action)
+        yield
+    finally:
         for signum, handler in before.items():
             signal.signal(signum, handler)
 

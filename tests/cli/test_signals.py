@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -126,3 +128,30 @@ def test_a_signal_during_a_finalizer_is_not_lost() -> None:
 
     with pytest.raises(signals.Interrupted), signals.raised():
         work()
+
+
+@pytest.mark.parametrize("kind", ["watch", "lock"])
+def test_a_signal_while_a_command_starts_is_forwarded(
+    served: Served, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = tmp_path / "child.py"
+    script.write_text(CHILD.replace("signal.pause()", "import time; time.sleep(20)"))
+
+    class SignalledPopen(subprocess.Popen[bytes]):
+        def __init__(self, command: list[str], **options: Any) -> None:
+            super().__init__(command, **{**options, "stdout": subprocess.PIPE})
+            assert self.stdout is not None
+            with self.stdout:
+                self.stdout.readline()
+            self.stdout = None
+            signal.raise_signal(signal.SIGTERM)
+
+    with served.client() as client:
+        written = client.kv.put(b"k", b"v").header.revision
+    arguments = {
+        "watch": ["watch", "k", "--start-revision", str(written), "--exec", f"{sys.executable} {script}"],
+        "lock": ["lock", "night", "--", sys.executable, str(script)],
+    }
+    monkeypatch.setattr(subprocess, "Popen", SignalledPopen)
+    with signals.raised():
+        assert served.run(*arguments[kind]).exit_code == 40 + signal.SIGTERM

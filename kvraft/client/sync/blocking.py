@@ -7,7 +7,7 @@ import functools
 import sys
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 from weakref import WeakSet
@@ -18,6 +18,10 @@ from kvraft.client.wire.binding import Binding
 P = ParamSpec("P")
 ResultT = TypeVar("ResultT")
 ServiceT = TypeVar("ServiceT")
+
+_SIGNAL_CHECK_S = 0.1
+"""Maximum time that a caller blocks before Python can run signal handlers. A signal does not interrupt the
+wait if it arrives just before the wait begins, if another thread receives it, or on Windows."""
 
 
 class Block(Protocol):
@@ -50,10 +54,14 @@ class _Call(Generic[ResultT]):
 
     def result(self) -> ResultT:
         """Waits for it, once. Raises what the coroutine raises, and ClientClosed if it was cancelled."""
-        outcome = self._outcome.get()
-        if isinstance(outcome, BaseException):
-            raise outcome
-        return outcome[0]
+        while True:
+            try:
+                outcome = self._outcome.get(timeout=_SIGNAL_CHECK_S)
+            except Empty:
+                continue
+            if isinstance(outcome, BaseException):
+                raise outcome
+            return outcome[0]
 
     def fail(self, error: BaseException) -> None:
         """Ends the wait of whoever still waits."""

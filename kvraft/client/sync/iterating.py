@@ -76,8 +76,8 @@ class SyncIterator(Generic[ItemT]):
         """Empty at the end."""
         try:
             page = self._thread.run(self._read)
-        except BaseException:
-            if self._is_closed:
+        except BaseException as error:
+            if self._is_closed and isinstance(error, Exception):
                 return ()
             self.close()
             raise

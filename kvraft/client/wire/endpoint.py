@@ -167,17 +167,30 @@ async def _hear_out(channel: grpc.aio.Channel) -> None:
 async def answer(call: Awaitable[AnswerT], timeout_s: float) -> AnswerT:
     """Returns what a call, or a read of a stream, brings. Raises AioRpcError, also for what has nothing to do
     with the node: DEADLINE_EXCEEDED after `timeout_s` by the loop's own clock, UNAVAILABLE when somebody
-    cancelled gRPC's own tasks."""
+    cancelled gRPC's own tasks. Raises CancelledError if the caller is cancelled."""
+    task = asyncio.current_task()
+    assert task is not None
+    cancellations = task.cancelling()
     try:
         async with asyncio.timeout(timeout_s):
-            return await call
+            response = await call
+    except grpc.aio.AioRpcError:
+        _raise_if_cancelled(task, cancellations)
+        raise
     except TimeoutError:
         raise failed(grpc.StatusCode.DEADLINE_EXCEEDED, "no response before the timeout") from None
     except asyncio.CancelledError:
-        task = asyncio.current_task()
-        if task is None or task.cancelling():
+        if task.cancelling():
             raise
         raise failed(grpc.StatusCode.UNAVAILABLE, "the call was cancelled in this process") from None
+    _raise_if_cancelled(task, cancellations)
+    return response
+
+
+def _raise_if_cancelled(task: asyncio.Task[object], cancellations_before: int) -> None:
+    """gRPC suppresses the cancellation of a call that has just ended, so a retry loop would keep running."""
+    if task.cancelling() > cancellations_before:
+        raise asyncio.CancelledError
 
 
 def failed(code: grpc.StatusCode, details: str, *trailers: tuple[str, bytes]) -> grpc.aio.AioRpcError:

@@ -5,10 +5,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterable, Awaitable, Generator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any
 
+import grpc
+import pytest
+
 from kvraft.client import Client, KeyRange
+from kvraft.client.wire.endpoint import answer, failed
 from tests.fakes.one_node import OneNode, one_node
 from tests.unit.client.test_every_method import ASYNC, Found, required, use
 
@@ -115,3 +119,23 @@ def test_every_call_may_be_cancelled_wherever_it_waits() -> None:
                     await check(method, served, other)
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("fails", [True, False])
+def test_a_cancellation_that_grpc_suppresses_is_raised(fails: bool) -> None:
+    """A gRPC call that ends while it is being cancelled reports its own outcome, not the cancellation."""
+
+    async def call() -> None:
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        if fails:
+            raise failed(grpc.StatusCode.UNAVAILABLE, "connection refused")
+
+    async def scenario() -> None:
+        task = asyncio.create_task(answer(call(), PATIENCE_S))
+        await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait((task,))
+        assert task.cancelled()
+
+    asyncio.run(scenario())

@@ -35,3 +35,28 @@ def test_an_interrupted_call_is_interrupted_and_blocks_nothing() -> None:
         [sys.executable, "-c", INTERRUPTED], capture_output=True, text=True, timeout=PATIENCE_S, check=False
     )
     assert (ran.returncode, ran.stderr) == (0, "")
+
+
+UNWOKEN = """
+import asyncio, signal, threading
+from kvraft.client.sync.blocking import LoopThread
+
+async def wait_forever():
+    await asyncio.sleep(0.2)
+    signal.pthread_kill(threading.get_ident(), signal.SIGINT)
+    await asyncio.Event().wait()
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+try:
+    LoopThread().run(wait_forever)
+except KeyboardInterrupt:
+    print("interrupted")
+"""
+
+
+def test_a_signal_that_does_not_wake_the_caller_still_interrupts_it() -> None:
+    """Sending the signal to another thread has the same effect as a signal just before the caller blocks."""
+    ran = subprocess.run(
+        [sys.executable, "-c", UNWOKEN], capture_output=True, text=True, timeout=PATIENCE_S, check=False
+    )
+    assert (ran.returncode, ran.stdout) == (0, "interrupted\n")
