@@ -55,7 +55,8 @@ def _remember(context: click.Context, parameter: click.Parameter, value: Any) ->
     settings = context.ensure_object(Settings)
     if value is not None:
         assert parameter.name is not None
-        setattr(settings, parameter.name, value)
+        # Options that share a name also validate each other's values, so --write-out has its own.
+        setattr(settings, "output" if parameter.name == "write_out" else parameter.name, value)
         if parameter.name == "token_file":
             source = context.get_parameter_source(parameter.name)
             settings.token_from_environment = source is click.core.ParameterSource.ENVIRONMENT
@@ -100,7 +101,12 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
             help="Output format: text tables, or JSON for scripts.  [default: table]",
         ),
         # As etcdctl calls them.
-        option("-w", "--write-out", "output", type=click.Choice(["table", "simple", "json"]), is_hidden=True),
+        option(
+            "-w",
+            "--write-out",
+            type=click.Choice(["table", "simple", "json"], case_sensitive=False),
+            is_hidden=True,
+        ),
         option("--command-timeout", "timeout_s", type=TIMEOUT, is_hidden=True),
         option(
             "--hex",

@@ -28,7 +28,7 @@ _data_directory = click.Path(exists=True, file_okay=False, path_type=Path)
 @click.option(
     "-o",
     "--output",
-    type=click.Choice(["table", "json"]),
+    type=click.Choice(["table", "json"], case_sensitive=False),
     default="table",
     show_default=True,
     help="Output format.",

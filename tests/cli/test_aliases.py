@@ -85,3 +85,11 @@ def test_endpoints_may_be_urls_of_http(run: Run, node: FakeNode, endpoints: str,
     result = run("--endpoints", endpoints.format(at), "get", "k")
     assert result.exit_code == (2 if told else 0)
     assert told in result.stderr
+
+
+@pytest.mark.parametrize("option", ["-o JSON", "-o Table", "-w JSON", "-w simple", "--write-out=SIMPLE"])
+def test_an_output_format_is_accepted_before_and_after_the_command(run: Run, option: str) -> None:
+    run("put", "k", "v")
+    expected = run("get", "k", "-o", "json" if "JSON" in option else "table").stdout
+    assert run(*option.split(), "get", "k").stdout == expected
+    assert run("get", "k", *option.split()).stdout == expected

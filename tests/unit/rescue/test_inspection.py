@@ -89,7 +89,7 @@ def test_damage_is_told_beside_what_can_be_read(
 ) -> None:
     sound, damaged = make_node(tmp_path / "sound", 1), make_node(tmp_path / "damaged", 2)
     damage(damaged)
-    result = CliRunner().invoke(main, ["inspect", "-o", "json", str(sound), str(damaged)])
+    result = CliRunner().invoke(main, ["inspect", "-o", "JSON", str(sound), str(damaged)])
     assert result.exit_code == code
     first, second = map(json.loads, result.stdout.splitlines())
     assert (first["node_id"], first["last_index"]) == (1, 10)
