@@ -225,15 +225,21 @@ $(VENV)/.installed-bench: $(VENV)/.installed
 	@$(PIP_INSTALL) '.[bench]'
 	@touch $@
 
+# `python -m bench.peers --help` describes the variables and lists the contenders. Examples:
+#   make bench-peers SUITE=core BEFORE=path/to/older/kvraft
+#   make bench-peers CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 CONNECTIONS=64
+#   make bench-peers CONTENDERS="jetstream-ids unary" OPERATIONS=deliver CALLERS=256 MAILBOXES=10000 SETUP_SECONDS=300
 RUNS ?= 5
-SECONDS_EACH ?= 2
-OPERATIONS ?= put get send
+SECONDS_EACH ?= $(if $(SUITE),1.5,2)
+OPERATIONS ?= put get send $(if $(SUITE),deliver)
 CALLERS ?= 1 64 256 1000
 
 .PHONY: bench-peers
-bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## Compare with etcd, JetStream, RabbitMQ and Redis (e.g. OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
+bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## Compare with etcd, JetStream, RabbitMQ and Redis (SUITE=core, or e.g. CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
 	@PATH=$(PEERS):$(PEERS)/conda/bin:/usr/lib/rabbitmq/bin:$$PATH $(BIN)/python -m bench.peers \
-		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%)
+		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%) \
+		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%) $(MAILBOXES:%=--mailboxes=%) \
+		$(SETUP_SECONDS:%=--setup-seconds=%)
 
 .PHONY: bench-latency
 bench-latency: install ## Measure end-to-end message latency, with and without failover

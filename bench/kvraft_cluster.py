@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -36,10 +36,13 @@ class Cluster:
 
 @contextlib.contextmanager
 def cluster(
-    directory: Path, ports: Sequence[int] | None = None, program: Sequence[str] = PROGRAM
+    directory: Path,
+    ports: Sequence[int] | None = None,
+    program: Sequence[str] = PROGRAM,
+    flags: Callable[[int], Sequence[str]] = lambda _: (),
 ) -> Iterator[Cluster]:
     """Runs three nodes. `ports`, six of them, for nodes that are started again on what they have.
-    `program`: the `kvraft` command."""
+    `program`: the `kvraft` command. `flags`: returns additional flags for a node ID."""
     ports = ports or free_ports(6)
     ops_addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
     members = {i + 1: MemberAddresses(f"127.0.0.1:{ports[i]}", f"127.0.0.1:{ports[i + 3]}") for i in range(3)}
@@ -53,6 +56,7 @@ def cluster(
                 members=members,
             )[len(PROGRAM) :],
             f"--ops-address={ops_address}",
+            *flags(node_id),
         ]
         for node_id, ops_address in zip(members, ops_addresses, strict=True)
     ]

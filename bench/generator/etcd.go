@@ -27,21 +27,32 @@ func connectEtcd(ctx context.Context, w work) (target, error) {
 		return target{}, errors.New("nobody leads")
 	}
 	client.SetEndpoints(w.endpoints[leader])
+	first, err := overEtcd(client, w)
+	return target{leader: leader, call: first, reconnect: func(context.Context) (call, error) {
+		client, err := clientv3.New(clientv3.Config{Endpoints: w.endpoints[leader : leader+1]})
+		if err != nil {
+			return nil, err
+		}
+		return overEtcd(client, w)
+	}}, err
+}
+
+func overEtcd(client *clientv3.Client, w work) (call, error) {
 	value := string(w.value)
 	switch w.operation {
 	case "put":
-		return target{leader: leader, call: func(ctx context.Context, number uint64) error {
+		return func(ctx context.Context, number uint64) error {
 			_, err := client.Put(ctx, keyOf(number), value)
 			return err
-		}}, nil
+		}, nil
 	case "get":
-		return target{leader: leader, call: func(ctx context.Context, number uint64) error {
+		return func(ctx context.Context, number uint64) error {
 			response, err := client.Get(ctx, keyOf(number))
 			if err == nil && len(response.Kvs) == 0 {
 				err = errNoValue
 			}
 			return err
-		}}, nil
+		}, nil
 	}
-	return target{}, unserved(w.operation)
+	return nil, unserved(w.operation)
 }

@@ -1,47 +1,53 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
-	"kvraft.dev/go/kvraft"
 	pb "kvraft.dev/go/kvraft/v1"
 )
 
 // ConnectKvraft calls the leader, or a gateway, with a generated client: one unary call for each operation.
 func connectKvraft(ctx context.Context, w work) (target, error) {
-	leader, connection, err := leaderOf(ctx, w.endpoints)
-	if err != nil {
-		return target{}, err
-	}
-	if w.front != "" {
-		if connection, err = dial(w.front); err != nil {
-			return target{}, err
+	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) {
+		connection, err := w.dial(cmp.Or(w.front, leader))
+		if err == nil {
+			connection.Connect()
 		}
-	}
-	return w.over(connection, leader)
+		return connection, err
+	})
 }
 
-// ConnectPipeline makes the same calls through the library, which gathers them and applies each write exactly once.
+// ConnectPipeline makes the same calls through the library, which batches them and applies each write exactly once.
 func connectPipeline(ctx context.Context, w work) (target, error) {
-	leader, _, err := leaderOf(ctx, w.endpoints)
-	if err != nil {
-		return target{}, err
-	}
-	client, err := kvraft.New(kvraft.Config{Endpoints: w.endpoints[leader : leader+1]})
-	if err != nil {
-		return target{}, err
-	}
-	return w.over(client, leader)
+	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) { return w.library(leader) })
 }
 
-func (w *work) over(connection grpc.ClientConnInterface, leader int) (target, error) {
+func (w *work) toKvraft(ctx context.Context, open func(leader string) (grpc.ClientConnInterface, error)) (target, error) {
+	leader, err := w.findLeader(ctx)
+	if err != nil {
+		return target{}, err
+	}
+	to := target{leader: leader, reconnect: func(context.Context) (call, error) {
+		connection, err := open(w.endpoints[leader])
+		if err != nil {
+			return nil, err
+		}
+		return w.over(connection)
+	}}
+	if to.call, err = to.reconnect(ctx); err != nil || w.operation != "deliver" {
+		return to, err
+	}
+	return withReceivers(ctx, *w, to)
+}
+
+func (w *work) over(connection grpc.ClientConnInterface) (call, error) {
 	kv, messages := pb.NewKvServiceClient(connection), pb.NewMessageServiceClient(connection)
-	calls := map[string]func(context.Context, uint64) error{
+	calls := map[string]call{
 		"put": func(ctx context.Context, number uint64) error {
 			_, err := kv.Put(ctx, w.put(number))
 			return err
@@ -58,11 +64,12 @@ func (w *work) over(connection grpc.ClientConnInterface, leader int) (target, er
 			return err
 		},
 	}
+	calls["deliver"] = calls["send"] // withReceivers adds the rest
 	call, served := calls[w.operation]
 	if !served {
-		return target{}, unserved(w.operation)
+		return nil, unserved(w.operation)
 	}
-	return target{leader: leader, call: call}, nil
+	return call, nil
 }
 
 func (w *work) put(number uint64) *pb.PutRequest {
@@ -74,30 +81,31 @@ func (w *work) message(number uint64) *pb.SendMessageRequest {
 	return &pb.SendMessageRequest{Message: &pb.Message{
 		MessageId:   w.messageID(number),
 		SenderId:    "sender",
-		Destination: &pb.Message_UserId{UserId: fmt.Sprintf("user%d", number%w.mailboxes)},
+		Destination: &pb.Message_UserId{UserId: userOf(number % w.mailboxes)},
 		ContentType: pb.ContentType_CONTENT_TYPE_OPAQUE,
 		Payload:     w.value,
 	}}
 }
 
-// LeaderOf returns the position of the leader, and a connection to it.
-func leaderOf(ctx context.Context, endpoints []string) (int, *grpc.ClientConn, error) {
-	for position, endpoint := range endpoints {
-		connection, err := dial(endpoint)
-		if err != nil {
-			return 0, nil, err
-		}
-		status, err := pb.NewClusterServiceClient(connection).Status(ctx, &pb.StatusRequest{})
-		if err != nil {
-			return 0, nil, err
-		}
-		if status.GetRole() == pb.Role_ROLE_LEADER {
-			return position, connection, nil
-		}
-	}
-	return 0, nil, errors.New("nobody leads")
+func userOf(mailbox uint64) string {
+	return fmt.Sprintf("user%d", mailbox)
 }
 
-func dial(endpoint string) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
+// FindLeader returns the index of the leader in the endpoints.
+func (w *work) findLeader(ctx context.Context) (int, error) {
+	for position, endpoint := range w.endpoints {
+		connection, err := w.dial(endpoint)
+		if err != nil {
+			return 0, err
+		}
+		status, err := pb.NewClusterServiceClient(connection).Status(ctx, &pb.StatusRequest{})
+		_ = connection.Close()
+		if err != nil {
+			return 0, err
+		}
+		if status.GetRole() == pb.Role_ROLE_LEADER {
+			return position, nil
+		}
+	}
+	return 0, errors.New("the cluster has no leader")
 }

@@ -22,14 +22,15 @@ type measured struct {
 	// Of all operations, those of the warm-up too.
 	Failures   uint64 `json:"failures"`
 	Operations uint64 `json:"operations"`
-	// Processor time of the generator, from its beginning.
+	// CPU time of the generator during the load.
 	CPUSeconds float64 `json:"cpu_s"`
 	Leader     int     `json:"leader"`
 }
 
 // Drive lets so many callers call, each again as soon as it is answered. Calls that end in the first quarter are
-// not measured.
-func drive(ctx context.Context, call func(context.Context, uint64) error, callers int, duration time.Duration) measured {
+// not measured. The callers are spread evenly over the calls, one per connection.
+func drive(ctx context.Context, calls []call, callers int, duration time.Duration) measured {
+	setupSeconds := cpuSeconds()
 	var numbers, failures atomic.Uint64
 	var failed sync.Once
 	var waiting sync.WaitGroup
@@ -37,6 +38,7 @@ func drive(ctx context.Context, call func(context.Context, uint64) error, caller
 	end := start.Add(duration)
 	latencies := make([][]time.Duration, callers)
 	for caller := range callers {
+		call := calls[caller%len(calls)]
 		waiting.Go(func() {
 			for began := time.Now(); began.Before(end); began = time.Now() {
 				if err := call(ctx, numbers.Add(1)-1); err != nil {
@@ -57,7 +59,7 @@ func drive(ctx context.Context, call func(context.Context, uint64) error, caller
 		P99Ms:          percentile(all, 99),
 		Failures:       failures.Load(),
 		Operations:     numbers.Load(),
-		CPUSeconds:     cpuSeconds(),
+		CPUSeconds:     cpuSeconds() - setupSeconds,
 	}
 }
 

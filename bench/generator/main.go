@@ -1,15 +1,16 @@
-// Generator puts a load on one system and prints a JSON line that says what came of it:
+// Generator runs a closed-loop load against one system and prints the result as a line of JSON:
 //
 //	generator -system etcd -endpoints 127.0.0.1:2379,127.0.0.1:2380,127.0.0.1:2381 -operation put -callers 64
 //
-// So many callers each wait for their answer and call again (`load.go`). What a call is, each system says in a
-// file of its own, through the client that a Go program would use. `make bench-peers` builds it and runs it in turns.
+// Each caller waits for its response before it calls again (`load.go`). One file per system implements the operations
+// with that system's usual Go client. `make bench-peers` builds and runs the generator.
 package main
 
 import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -19,28 +20,35 @@ import (
 	"time"
 )
 
-// Work is what is asked of a system.
+// Work describes the load.
 type work struct {
-	// Of each node.
+	// Client address of each node.
 	endpoints []string
-	// Of the gateway that calls go to; empty: they go to the leader.
+	// Address of the gateway to call; if empty, calls go to the leader.
 	front string
-	// "put", "get" or "send".
+	// "put", "get", "send" or "deliver".
 	operation string
 	callers   int
 	value     []byte
-	// Of mailboxes that messages are sent to, in turn.
+	// Number of mailboxes, which receive messages in rotation.
 	mailboxes uint64
-	// Differs from run to run, so that no message is taken for an earlier one.
-	run string
+	// Unique per run, so that no message is deduplicated against an earlier run.
+	run      string
+	security security
 }
 
-// Target is a system that was connected to.
+// Call performs the operation with this number and returns when it is complete.
+type call func(ctx context.Context, number uint64) error
+
+// Target is a connected system.
 type target struct {
-	// Makes the operation of this number, and returns when it is answered.
-	call func(ctx context.Context, number uint64) error
-	// The position of the leader in the endpoints.
+	call call
+	// Index of the leader in the endpoints.
 	leader int
+	// Opens one more connection to the same server. Nil if the client manages its own connections.
+	reconnect func(context.Context) (call, error)
+	// Returns the number of messages that the system still holds as unacknowledged. Nil except for "deliver".
+	unacknowledged func(context.Context) (uint64, error)
 }
 
 var systems = map[string]func(context.Context, work) (target, error){
@@ -53,41 +61,97 @@ var systems = map[string]func(context.Context, work) (target, error){
 	"redis":           connectRedis,
 }
 
-func main() {
-	names := strings.Join(slices.Sorted(maps.Keys(systems)), ", ")
-	system := flag.String("system", "", names)
-	endpoints := flag.String("endpoints", "", "host:port of each node, with commas between them")
-	front := flag.String("front", "", "host:port of a gateway to call instead of the leader")
-	operation := flag.String("operation", "put", "put, get or send")
-	callers := flag.Int("callers", 64, "how many call at a time")
-	seconds := flag.Float64("seconds", 2, "how long it is measured, after a quarter of that as a warm-up")
+var (
+	system      = flag.String("system", "", strings.Join(slices.Sorted(maps.Keys(systems)), ", "))
+	connections = flag.Int("connections", 1, "number of connections that the callers share")
+	seconds     = flag.Float64("seconds", 2, "measured time, after a warm-up of a quarter of it")
+	setup       = flag.Float64("setup-seconds", patience.Seconds(), "time limit for connecting and creating consumers")
+	phases      = flag.Bool("phases", false, `print the lines "begin" and "end" before and after the load`)
+)
+
+func parseFlags() work {
+	w := work{run: rand.Text()[:10]}
+	endpoints := flag.String("endpoints", "", "comma-separated host:port of each node")
 	valueBytes := flag.Int("value-bytes", 256, "size of values and messages")
-	mailboxes := flag.Uint64("mailboxes", 1, "how many mailboxes messages go to")
+	flag.StringVar(&w.front, "front", "", "host:port of a gateway to call instead of the leader")
+	flag.StringVar(&w.operation, "operation", "put", "put, get, send or deliver (send, receive and acknowledge)")
+	flag.IntVar(&w.callers, "callers", 64, "number of concurrent callers")
+	flag.Uint64Var(&w.mailboxes, "mailboxes", 1, "number of mailboxes")
+	flag.StringVar(&w.security.caFile, "ca-file", "", "CA certificate that verifies kvraft's nodes; enables TLS")
+	flag.StringVar(&w.security.certFile, "cert-file", "", "client certificate for mTLS with kvraft")
+	flag.StringVar(&w.security.keyFile, "key-file", "", "private key of the client certificate")
+	flag.StringVar(&w.security.tokenFile, "token-file", "", "bearer token to send to kvraft; requires TLS")
 	flag.Parse()
-	connect, known := systems[*system]
-	if !known || *endpoints == "" || flag.NArg() > 0 {
+	if systems[*system] == nil || *endpoints == "" || *connections < 1 || w.mailboxes < 1 || flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
+	}
+	w.endpoints = strings.Split(*endpoints, ",")
+	w.value = make([]byte, *valueBytes)
+	_, _ = rand.Read(w.value)
+	return w
+}
+
+func main() {
+	result, err := run(parseFlags())
+	var late incomplete
+	switch {
+	case errors.As(err, &late):
+		_ = json.NewEncoder(os.Stdout).Encode(map[string]string{"incomplete": late.Error()})
+	case err != nil:
+		fmt.Fprintf(os.Stderr, "%s: %v\n", *system, err)
+		os.Exit(1)
+	default:
+		_ = json.NewEncoder(os.Stdout).Encode(result)
+	}
+}
+
+func run(w work) (measured, error) {
+	to, calls, err := connect(w)
+	if err != nil {
+		return measured{}, err
 	}
 	duration := time.Duration(*seconds * float64(time.Second))
 	ctx, cancel := context.WithTimeout(context.Background(), 2*duration+patience)
 	defer cancel()
-	value := make([]byte, *valueBytes)
-	_, _ = rand.Read(value)
-	to, err := connect(ctx, work{
-		endpoints: strings.Split(*endpoints, ","),
-		front:     *front,
-		operation: *operation,
-		callers:   *callers,
-		value:     value,
-		mailboxes: *mailboxes,
-		run:       rand.Text()[:10],
-	})
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s: %v\n", *system, err)
-		os.Exit(1)
+	announce("begin")
+	result := drive(ctx, calls, w.callers, duration)
+	announce("end")
+	result.Leader = to.leader
+	if to.unacknowledged != nil {
+		left, err := awaitEmpty(to.unacknowledged)
+		if err != nil {
+			return measured{}, fmt.Errorf("checking the mailboxes: %w", err)
+		}
+		result.Failures += left
 	}
-	told := drive(ctx, to.call, *callers, duration)
-	told.Leader = to.leader
-	_ = json.NewEncoder(os.Stdout).Encode(told)
+	return result, nil
+}
+
+// Connect returns the target and one call per connection.
+func connect(w work) (target, []call, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(*setup*float64(time.Second)))
+	defer cancel()
+	to, err := systems[*system](ctx, w)
+	if err != nil {
+		return target{}, nil, err
+	}
+	calls := []call{to.call}
+	for len(calls) < *connections {
+		if to.reconnect == nil {
+			return target{}, nil, errors.New("-connections is not supported for this system and operation")
+		}
+		next, err := to.reconnect(ctx)
+		if err != nil {
+			return target{}, nil, err
+		}
+		calls = append(calls, next)
+	}
+	return to, calls, nil
+}
+
+func announce(phase string) {
+	if *phases {
+		fmt.Println(phase)
+	}
 }

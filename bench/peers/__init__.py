@@ -1,14 +1,15 @@
-"""kvraft beside what one could take instead: `make bench-peers`.
+"""Compares kvraft with etcd, JetStream, RabbitMQ and Redis: `make bench-peers`.
 
-    contenders  what is compared, and what each of them promises; read this first
-    comparison  measures them in turns, round after round
-    results     what was measured, kept in a file
-    report      the table and the plot of it
-    system      three running nodes of anything
-    etcd, jetstream, rabbitmq, redis, kvraft    start them
+    contenders  the systems and clients that are compared, and their guarantees; read this first
+    workloads   the operations and concurrency levels, and the `core` suite
+    comparison  interleaved rounds of one workload
+    results     the measurements and their file
+    report      tables and the plot
+    system      a three-node cluster of any system
+    etcd, jetstream, rabbitmq, redis, kvraft    start each system
 
-All nodes, the load and the gateway share this machine. Who is not measured is idle. One program in Go makes
-the load for all (`bench/generator`), through the client that a Go program would use; the Python library
-makes its own. Contenders take turns, and each round begins with another one, so that a machine that is
-slower for a while is so for all of them: a ratio is the median of those of the rounds.
+The nodes, the load generator and the gateway share one machine, and systems are idle while another is
+measured. One Go program (`bench/generator`) drives every system through its usual Go client; the Python
+library has its own driver. Each round starts with a different contender, so that drift in the machine's speed
+affects all of them. Every ratio is the median of the per-round ratios.
 """

@@ -1,102 +1,116 @@
-"""`make bench-peers`: kvraft beside what one could take instead, in turns on one machine."""
+"""`make bench-peers`: compares kvraft with other systems in interleaved rounds on one machine."""
 
 from __future__ import annotations
 
 import signal
 import sys
-import tempfile
-from contextlib import ExitStack
+from collections.abc import Iterable, Sequence
+from contextlib import closing
 from pathlib import Path
 
 import click
 
-from bench.peers import report, results
-from bench.peers.comparison import compare, measure
-from bench.peers.contenders import CONTENDERS, Contender, before
-from bench.peers.system import Nodes, System
+from bench.peers import report, results, workloads
+from bench.peers.comparison import Bench
+from bench.peers.contenders import CONTENDERS, KEYS, Contender, before
+from bench.peers.workloads import Workload
 
-OPERATIONS = ("put", "get", "send")
-CALLERS = (1, 64, 256, 1_000)
-WARM_UP = ("put", "send")
-"""Of each contender the first that it does, for a second: nodes load code on first use, queues elect leaders,
-and what is read must be there."""
+_COUNT = click.IntRange(1)
 
 
-def _chosen(names: tuple[str, ...], program: str | None) -> list[Contender]:
-    """Returns those that are installed, and says what is not."""
-    known = [*CONTENDERS, *(before(program) if program else ())]
-    found = [each for each in known if not names or any(name in each.name for name in names)]
+def _chosen(keys: Sequence[str], names: Sequence[str], program: str | None) -> list[Contender]:
+    """Returns the selected contenders that are installed, and reports the others."""
+    if not program and any(key.startswith("before-") for key in keys):
+        raise click.UsageError("the before-* contenders need --before (BEFORE= with make)")
+    found = [
+        each
+        for each in (*CONTENDERS, *(before(program) if program else ()))
+        if not (keys or names) or each.key in keys or any(name in each.name for name in names)
+    ]
     for system in {each.system.name: each.system for each in found if not each.system.is_installed}.values():
         click.secho(f"NOT MEASURED: {system.name} is not installed ({system.version_command[0]})", fg="red")
     return [each for each in found if each.system.is_installed]
 
 
-def _start(contenders: list[Contender], stack: ExitStack, directory: Path) -> dict[System, Nodes]:
-    running: dict[System, Nodes] = {}
-    for contender in contenders:
-        if contender.system not in running:
-            click.echo(f"starting {contender.system.title}")
-            place = directory / str(len(running))
-            place.mkdir()
-            running[contender.system] = stack.enter_context(contender.system.nodes(place))
-        nodes = running[contender.system]
-        operation = next(each for each in WARM_UP if each in contender.operations)
-        measure(nodes, contender.command(nodes, operation, 64, 1.0))
-    return running
+def _run(
+    bench: Bench,
+    plan: Iterable[tuple[Workload, Sequence[str]]],
+    contenders: Sequence[Contender],
+    directory: Path,
+) -> None:
+    """Prints the results of this run, and writes them to the directory together with earlier results."""
+    measured = []
+    with closing(bench):
+        for workload, keys in plan:
+            if able := [each for each in contenders if each.key in keys and each.supports(workload)]:
+                measured.append(bench.compare(able, workload))
+                results.keep(directory / "peers.json", measured[-1])
+    if not measured:
+        raise click.UsageError("none of the selected contenders supports a selected workload")
+    comparisons = results.load(directory / "peers.json")
+    (directory / "peers.md").write_text(report.document(comparisons))
+    report.plot(comparisons, directory / "peers.png")
+    click.echo(report.document(measured))
 
 
-@click.command()
-@click.option("--operation", "operations", multiple=True, default=OPERATIONS, type=click.Choice(OPERATIONS))
-@click.option("--callers", multiple=True, default=CALLERS, show_default=True, type=click.IntRange(1))
-@click.option("--only", "names", multiple=True, help="Contenders with this in their name.")
+@click.command(context_settings={"show_default": True})
+@click.option(
+    "--operation",
+    "operations",
+    multiple=True,
+    default=("put", "get", "send"),
+    type=click.Choice(workloads.OPERATIONS),
+    help="Operation to measure. deliver is a send, its delivery and its acknowledgement.",
+)
+@click.option(
+    "--callers", multiple=True, default=(1, 64, 256, 1_000), type=_COUNT, help="Concurrent callers."
+)
+@click.option("--connections", multiple=True, default=(1,), type=_COUNT, help="Connections for all callers.")
+@click.option("--mailboxes", multiple=True, default=(1_000,), type=_COUNT, help="Consumers for deliver.")
+@click.option(
+    "--suite",
+    type=click.Choice(["core"]),
+    help="Run the suite's workloads for the selected operations; ignores the three options above.",
+)
+@click.option("--contender", "keys", multiple=True, type=click.Choice(KEYS), help="Contender (default: all).")
+@click.option("--only", "names", multiple=True, help="Select the contenders whose name contains this text.")
 @click.option(
     "--before", "program", metavar="PROGRAM", help="The kvraft command of a version to compare with."
 )
-@click.option(
-    "--runs", default=5, show_default=True, type=click.IntRange(1), help="Of which the median counts."
-)
-@click.option("--seconds", default=2.0, show_default=True, help="Of each run.")
+@click.option("--runs", default=5, type=_COUNT, help="Number of rounds.")
+@click.option("--seconds", default=2.0, help="Measured time per contender and round; doubled for deliver.")
+@click.option("--setup-seconds", default=60.0, help="Time limit for preparing the consumers of deliver.")
 @click.option(
     "--to",
     "directory",
     default="dist/peers",
-    show_default=True,
     type=click.Path(path_type=Path),
-    help="Where results are kept, and those of earlier runs are.",
+    help="Directory for the results. Earlier results of other workloads are kept.",
 )
 def main(
     *,
     operations: tuple[str, ...],
     callers: tuple[int, ...],
+    connections: tuple[int, ...],
+    mailboxes: tuple[int, ...],
+    suite: str | None,
+    keys: tuple[str, ...],
     names: tuple[str, ...],
     program: str | None,
     runs: int,
     seconds: float,
+    setup_seconds: float,
     directory: Path,
 ) -> None:
-    """Measures, and writes peers.json, and peers.md and peers.png of all that is in it."""
-    # Raised like Ctrl-C, so that whatever ends the benchmark ends its nodes.
+    """Runs the comparisons and writes peers.json, peers.md and peers.png."""
+    # Raise an exception, as Ctrl-C does, so that the nodes are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    contenders = [each for each in _chosen(names, program) if set(each.operations) & set(operations)]
-    with tempfile.TemporaryDirectory(prefix="kvraft-bench-") as place, ExitStack() as stack:
-        running = _start(contenders, stack, Path(place))
-        for operation in operations:
-            for count in callers:
-                comparison = compare(
-                    [each for each in contenders if operation in each.operations],
-                    running,
-                    operation=operation,
-                    callers=count,
-                    runs=runs,
-                    seconds=seconds,
-                    say=click.echo,
-                )
-                results.keep(directory / "peers.json", comparison)
-    comparisons = results.load(directory / "peers.json")
-    text = report.table(comparisons)
-    (directory / "peers.md").write_text(text)
-    report.plot(comparisons, directory / "peers.png")
-    click.echo(text)
+    if suite:
+        plan = [(each, its) for each, its in workloads.core_suite() if each.operation in operations]
+    else:
+        plan = [(each, KEYS) for each in workloads.combinations(operations, callers, connections, mailboxes)]
+    bench = Bench(runs=runs, seconds=seconds, setup_seconds=setup_seconds, say=click.echo)
+    _run(bench, plan, _chosen(keys, names, program), directory)
 
 
 if __name__ == "__main__":

@@ -14,15 +14,19 @@ from dataclasses import dataclass
 from bench.load import PAYLOAD_BYTES
 from bench.peers import etcd, jetstream, kvraft, rabbitmq, redis
 from bench.peers.system import Nodes, System
+from bench.peers.workloads import Workload
 
 _KEYS = ("put", "get")
 _ALL = ("put", "get", "send")
+_WITH_DELIVERY = (*_ALL, "deliver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contender:
-    """A way to do one thing."""
+    """A system and the client that calls it."""
 
+    key: str
+    """Selects it on the command line."""
     name: str
     system: System
     load: Sequence[str]
@@ -30,17 +34,24 @@ class Contender:
     operations: Sequence[str]
     mailboxes: int = kvraft.MAILBOXES
     is_behind_front: bool = False
+    has_connections: bool = True
+    """Whether the load can use a given number of connections."""
 
-    def command(self, nodes: Nodes, operation: str, callers: int, seconds: float) -> list[str]:
-        """Returns what measures it once, and prints a line of JSON."""
+    def supports(self, workload: Workload) -> bool:
+        return workload.operation in self.operations and (self.has_connections or workload.connections == 1)
+
+    def command(self, nodes: Nodes, workload: Workload, seconds: float) -> list[str]:
+        """Returns the command that measures it once and prints a line of JSON."""
         return [
             *self.load,
             f"--endpoints={','.join(nodes.endpoints)}",
             *([f"--front={nodes.front}"] if self.is_behind_front else []),
-            f"--operation={operation}",
-            f"--callers={callers}",
+            *nodes.credentials,
+            *([f"--connections={workload.connections}"] if workload.connections > 1 else []),
+            f"--operation={workload.operation}",
+            f"--callers={workload.callers}",
             f"--seconds={seconds}",
-            f"--mailboxes={self.mailboxes}",
+            f"--mailboxes={workload.mailboxes or self.mailboxes}",
         ]
 
 
@@ -49,35 +60,68 @@ def _load(system: str) -> Sequence[str]:
 
 
 CONTENDERS = (
-    Contender(name="etcd", system=etcd.ETCD, load=_load("etcd"), operations=_KEYS),
+    Contender(key="etcd", name="etcd", system=etcd.ETCD, load=_load("etcd"), operations=_KEYS),
     Contender(
+        key="jetstream",
         name="JetStream, `sync_interval: always`",
         system=jetstream.FSYNCED,
         load=_load("jetstream"),
         operations=("send",),
     ),
     Contender(
+        key="jetstream-ids",
         name="JetStream, the same with ids",
         system=jetstream.FSYNCED,
         load=_load("jetstream-dedup"),
-        operations=("send",),
+        operations=("send", "deliver"),
     ),
     Contender(
+        key="jetstream-default",
         name="JetStream, before fsync",
         system=jetstream.BY_DEFAULT,
         load=_load("jetstream"),
         operations=("send",),
     ),
     Contender(
+        key="rabbitmq",
         name="RabbitMQ, quorum queues",
         system=rabbitmq.RABBITMQ,
         load=_load("rabbitmq"),
         operations=("send",),
         mailboxes=10,  # each is a Raft group: a hundred take half as much again
+        has_connections=False,
     ),
-    Contender(name="Redis, `WAITAOF 1 1`", system=redis.REDIS, load=_load("redis"), operations=("put",)),
-    Contender(name="kvraft, generated client", system=kvraft.KVRAFT, load=_load("kvraft"), operations=_ALL),
     Contender(
+        key="redis",
+        name="Redis, `WAITAOF 1 1`",
+        system=redis.REDIS,
+        load=_load("redis"),
+        operations=("put",),
+        has_connections=False,
+    ),
+    Contender(
+        key="unary",
+        name="kvraft, generated client",
+        system=kvraft.KVRAFT,
+        load=_load("kvraft"),
+        operations=_WITH_DELIVERY,
+    ),
+    Contender(
+        key="secure",
+        name="kvraft, generated client, mTLS and RBAC",
+        system=kvraft.SECURED,
+        load=_load("kvraft"),
+        operations=_ALL,
+    ),
+    Contender(
+        key="grpcio",
+        name="kvraft, generated client, grpcio transport",
+        system=kvraft.ON_GRPCIO,
+        load=_load("kvraft"),
+        operations=_WITH_DELIVERY,
+    ),
+    Contender(
+        key="gateway",
         name="kvraft, through the gateway",
         system=kvraft.KVRAFT,
         load=_load("kvraft"),
@@ -85,22 +129,46 @@ CONTENDERS = (
         is_behind_front=True,
     ),
     Contender(
-        name="kvraft, Go library", system=kvraft.KVRAFT, load=_load("kvraft-pipeline"), operations=_ALL
+        key="go",
+        name="kvraft, Go library",
+        system=kvraft.KVRAFT,
+        load=_load("kvraft-pipeline"),
+        operations=_WITH_DELIVERY,
     ),
     Contender(
+        key="python",
         name="kvraft, Python library",
         system=kvraft.KVRAFT,
         load=(sys.executable, "-m", "bench.python_load"),
         operations=_ALL,
+        has_connections=False,
     ),
 )
-"""The first of those that do the same is what the others are compared with."""
+"""In the table of a workload, ratios refer to the first contender."""
 
 
 def before(program: str) -> list[Contender]:
-    """Returns the ways to another version of kvraft, by its `kvraft` command."""
+    """Returns the contenders for another version of kvraft, given its `kvraft` command."""
     system = kvraft.before(program)
     return [
-        Contender(name=f"before, {way}", system=system, load=_load(load), operations=_ALL)
-        for way, load in (("generated client", "kvraft"), ("Go library", "kvraft-pipeline"))
+        Contender(key=key, name=f"before, {way}", system=system, load=_load(load), operations=_WITH_DELIVERY)
+        for key, way, load in (
+            ("before-unary", "generated client", "kvraft"),
+            ("before-go", "Go library", "kvraft-pipeline"),
+        )
     ]
+
+
+_NAMES = {each.key: each.name for each in (*CONTENDERS, *before("kvraft"))}
+KEYS = tuple(_NAMES)
+PAIRS = tuple(
+    (_NAMES[key], _NAMES[reference])
+    for key, references in {
+        "unary": ("etcd", "jetstream-ids", "grpcio", "before-unary"),
+        "secure": ("unary",),
+        "grpcio": ("etcd", "jetstream-ids"),
+        "go": ("etcd", "jetstream-ids", "before-go"),
+    }.items()
+    for reference in references
+)
+"""The ratios in the report's summary: the name of a contender and the name of its reference."""

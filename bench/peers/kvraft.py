@@ -10,12 +10,17 @@ from functools import partial
 from pathlib import Path
 
 from bench import kvraft_cluster
-from bench.kvraft_cluster import PROGRAM
-from bench.peers.system import Nodes, System
-from kvraft.client import Client
+from bench.kvraft_cluster import PROGRAM, SENDER
+from bench.peers.system import NODES, Nodes, System
+from kvraft.client import Client, Grant, TlsFiles
+from kvraft.local.certs import LocalCertificates
+from kvraft.local.private_files import write_private
 
 MAILBOXES = 1_000
 """Of one user each. A queue holds 10,000 messages, and nobody receives meanwhile."""
+_USERS = [f"user{number}" for number in range(MAILBOXES)]
+_GRANTS = ("write:keys:key", "write:users:user", f"write:users:{SENDER}")
+"""The least privilege for the load: its keys, its recipients and its sender."""
 
 
 @contextlib.contextmanager
@@ -34,6 +39,32 @@ def _bare_nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
         yield Nodes(endpoints=cluster.addresses, pids=cluster.pids)
 
 
+@contextlib.contextmanager
+def _secured_nodes(directory: Path) -> Iterator[Nodes]:
+    """Runs nodes with mTLS on the client and peer ports, and with RBAC enabled."""
+    certificates = LocalCertificates(directory / "certs", range(1, NODES + 1))
+    tls, token_file = certificates.caller, directory / "load.token"
+    with kvraft_cluster.cluster(directory, flags=certificates.flags) as cluster:
+        write_private(token_file, asyncio.run(_enable_rbac(cluster.addresses, tls)).encode())
+        files = {"ca": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file, "token": token_file}
+        credentials = [f"--{name}-file={path}" for name, path in files.items()]
+        yield Nodes(endpoints=cluster.addresses, pids=cluster.pids, credentials=credentials)
+
+
+async def _enable_rbac(endpoints: list[str], tls: TlsFiles) -> str:
+    """Registers the mailboxes, enables RBAC and returns the load's token."""
+    async with Client(",".join(endpoints), tls=tls, timeout_s=30) as client:
+        await kvraft_cluster.register(client, _USERS)
+        await client.auth.update_role("load", [Grant.parse(grant) for grant in _GRANTS])
+        await client.auth.update_principal("load", ["load"])
+        await client.auth.update_principal("root", ["admin"])
+        token = (await client.auth.create_token("load")).token
+        root = (await client.auth.create_token("root")).token
+    async with Client(",".join(endpoints), tls=tls, token=root, timeout_s=30) as client:
+        await client.auth.enable()
+    return token
+
+
 def before(program: str) -> System:
     """Returns another version, by its `kvraft` command."""
     return System(
@@ -44,7 +75,13 @@ def before(program: str) -> System:
 async def _register(endpoints: list[str]) -> None:
     await kvraft_cluster.leader_address(endpoints)
     async with Client(",".join(endpoints), timeout_s=30) as client:
-        await kvraft_cluster.register(client, [f"user{number}" for number in range(MAILBOXES)])
+        await kvraft_cluster.register(client, _USERS)
 
 
 KVRAFT = System(name="kvraft", version_command=[*PROGRAM, "--version"], nodes=_nodes)
+SECURED = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_secured_nodes)
+ON_GRPCIO = System(
+    name="kvraft",
+    version_command=KVRAFT.version_command,
+    nodes=partial(_bare_nodes, ["env", "KVRAFT_TRANSPORT=grpcio", *PROGRAM]),
+)

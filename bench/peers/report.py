@@ -6,10 +6,55 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from bench.load import PAYLOAD_BYTES
+from bench.peers.contenders import PAIRS
 from bench.peers.results import Comparison
 
-_HEADS = ("callers", "", "a second", "ratio", "p50 ms", "p99 ms", "leader", "follower", "gateway", "caller")
-_TITLES = {"get": "linearizable get", "put": "put", "send": "send"}
+_HEADS = ("callers", "", "ops/s", "ratio", "p50 ms", "p99 ms", "leader", "follower", "gateway", "caller")
+_TITLES = {"put": "put", "get": "linearizable get", "send": "send", "deliver": "send, deliver, acknowledge"}
+
+
+def document(comparisons: Sequence[Comparison]) -> str:
+    """Returns the complete report as Markdown."""
+    return "\n".join(filter(None, (table(comparisons), _memory(comparisons), summary(comparisons))))
+
+
+def summary(comparisons: Sequence[Comparison]) -> str:
+    """Returns the ratios between kvraft and its references as Markdown."""
+    rows = [row for _, found in _by_operation(comparisons) for each in found for row in _summary_rows(each)]
+    head = [
+        "### Ratios",
+        "",
+        "Medians of the per-round ratios. The range is that of the throughput ratio.",
+        "",
+        "| operation | callers | contender | reference | throughput | range | p50 latency |",
+        "|---|--:|---|---|--:|--:|--:|",
+    ]
+    return "\n".join([*head, *rows, ""]) if rows else ""
+
+
+def _summary_rows(comparison: Comparison) -> Iterator[str]:
+    start = f"| {comparison.operation} | {comparison.workload.concurrency}"
+    for name, other in PAIRS:
+        if {name, other} <= comparison.rounds.keys() and (ratios := comparison.ratios(name, other)):
+            yield (
+                f"{start} | {_label(comparison, name)} | {_label(comparison, other)} "
+                f"| {comparison.ratio(name, other):.2f} | {min(ratios):.2f}-{max(ratios):.2f} "
+                f"| {comparison.ratio(name, other, 'p50_ms'):.2f} |"
+            )
+    for name, progress in comparison.incomplete.items():
+        yield f"{start} | {name} | INCOMPLETE in {progress} | | | |"
+
+
+def _memory(comparisons: Sequence[Comparison]) -> str:
+    sizes = {name: size for each in comparisons for name, size in each.idle_bytes.items()}
+    head = ["### Idle memory", "", "| | RSS of the largest node before any load, MiB |", "|---|--:|"]
+    rows = [f"| {name} | {size / 2**20:.0f} |" for name, size in sizes.items()]
+    return "\n".join([*head, *rows, ""]) if rows else ""
+
+
+def _label(comparison: Comparison, name: str) -> str:
+    failures = sum(each.measured.failures for each in comparison.rounds[name])
+    return f"{name} ({failures:,} FAILED)" if failures else name
 
 
 def table(comparisons: Sequence[Comparison]) -> str:
@@ -19,8 +64,8 @@ def table(comparisons: Sequence[Comparison]) -> str:
         lines += [
             f"### {_TITLES[operation].capitalize()}",
             "",
-            f"{PAYLOAD_BYTES} bytes. Ratio: to the first of the same number of callers, the median of the "
-            "rounds. The last four: processor time of an operation, µs.",
+            f"{PAYLOAD_BYTES} bytes. The ratio is the median per-round throughput ratio to the first row of "
+            "the same workload. The last four columns are CPU time per operation in µs.",
             "",
             f"| {' | '.join(_HEADS)} |",
             f"|--:|---|{'--:|' * (len(_HEADS) - 2)}",
@@ -31,18 +76,17 @@ def table(comparisons: Sequence[Comparison]) -> str:
 
 
 def _by_operation(comparisons: Sequence[Comparison]) -> Iterator[tuple[str, list[Comparison]]]:
-    for operation in ("put", "get", "send"):
+    for operation in _TITLES:
         if found := [each for each in comparisons if each.operation == operation]:
             yield operation, found
 
 
 def _rows(comparison: Comparison) -> Iterator[str]:
-    first = next(iter(comparison.rounds))
-    for name, rounds in comparison.rounds.items():
-        failures = sum(each.measured.failures for each in rounds)
+    first = next(iter(comparison.rounds), "")
+    for name in comparison.rounds:
         cells = [
-            f"{comparison.callers:,}",
-            f"{name} ({failures:,} FAILED)" if failures else name,
+            comparison.workload.concurrency,
+            _label(comparison, name),
             f"{comparison.median_of(name, 'operations_per_s'):,.0f}",
             "" if name == first else f"{comparison.ratio(name, first):.2f}",
             f"{comparison.median_of(name, 'p50_ms'):.1f}",
@@ -64,7 +108,10 @@ def _names(comparisons: Sequence[Comparison]) -> Sequence[str]:
 
 
 def plot(comparisons: Sequence[Comparison], file: Path) -> None:
-    """Draws operations a second by the number of callers, each operation apart."""
+    """Plots throughput by number of callers for put, get and send on one connection."""
+    comparisons = [each for each in comparisons if each.connections == 1 and not each.mailboxes]
+    if not comparisons:
+        return
     import matplotlib as mpl
 
     mpl.use("agg")
@@ -88,6 +135,6 @@ def plot(comparisons: Sequence[Comparison], file: Path) -> None:
         axis.set_xticks(callers, [f"{each:,}" for each in callers])
         axis.grid(visible=True, alpha=0.3)
         axis.legend(fontsize=7)
-    axes[0][0].set_ylabel("a second")
+    axes[0][0].set_ylabel("ops/s")
     figure.tight_layout()
     figure.savefig(file, dpi=110)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import median
 
 from bench.load import Measured
+from bench.peers.workloads import Workload
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,22 +32,37 @@ class Comparison:
 
     operation: str
     callers: int
+    connections: int = 1
+    mailboxes: int = 0
     seconds: float
     """Of each round."""
     machine: str
     versions: Sequence[str]
     rounds: dict[str, list[Round]]
     """By the name of the contender."""
+    incomplete: dict[str, str] = field(default_factory=dict)
+    """For each contender that exceeded the setup time limit, its progress. It ran no further rounds."""
+    idle_bytes: dict[str, int] = field(default_factory=dict)
+    """For each contender, the resident memory of its largest node before the first load."""
+
+    @property
+    def workload(self) -> Workload:
+        return Workload(self.operation, self.callers, self.connections, self.mailboxes)
 
     def median_of(self, name: str, what: str) -> float:
         """Returns the median of one number of a contender."""
         of = (each.measured if hasattr(each.measured, what) else each for each in self.rounds[name])
         return float(median(getattr(each, what) for each in of))
 
-    def ratio(self, name: str, other: str) -> float:
-        """Returns how many times as much `name` did as `other`: the median of the rounds."""
-        pairs = zip(self.rounds[name], self.rounds[other], strict=True)
-        return median(one.measured.operations_per_s / two.measured.operations_per_s for one, two in pairs)
+    def ratios(self, name: str, other: str, what: str = "operations_per_s") -> list[float]:
+        """Returns a figure of `name` divided by that of `other`, for each round in which both have one."""
+        pairs = zip(self.rounds[name], self.rounds[other], strict=False)
+        figures = [(getattr(one.measured, what), getattr(two.measured, what)) for one, two in pairs]
+        return [one / two for one, two in figures if two]
+
+    def ratio(self, name: str, other: str, what: str = "operations_per_s") -> float:
+        """Returns the median of the per-round ratios, or NaN if there is none."""
+        return median(self.ratios(name, other, what) or [math.nan])
 
 
 def load(file: Path) -> list[Comparison]:
@@ -65,9 +82,8 @@ def _comparison(kept: dict[str, object]) -> Comparison:
 
 def keep(file: Path, comparison: Comparison) -> list[Comparison]:
     """Puts a comparison in the place of an earlier one of the same; returns all."""
-    place = (comparison.operation, comparison.callers)
-    others = [each for each in load(file) if (each.operation, each.callers) != place]
-    comparisons = sorted([*others, comparison], key=lambda each: (each.operation, each.callers))
+    others = [each for each in load(file) if each.workload != comparison.workload]
+    comparisons = sorted([*others, comparison], key=lambda each: each.workload)
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(json.dumps([asdict(each) for each in comparisons], indent=1))
     return comparisons

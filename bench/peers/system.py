@@ -22,6 +22,8 @@ class Nodes:
     front: str = ""
     """Where a gateway of theirs serves."""
     front_pid: int | None = None
+    credentials: Sequence[str] = ()
+    """Flags with which the load generator authenticates."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from bench.kvraft_cluster import DEVICE
-from kvraft.client import SyncClient
+from bench.python_load import KEYS
+from kvraft.client import Put, SyncClient
 from kvraft.testing import LocalCluster
 
 SOURCE = Path(__file__).parents[2] / "bench" / "generator"
@@ -23,18 +24,25 @@ pytestmark = [
 ]
 
 
-def test_every_call_is_answered_and_every_message_is_queued_once(tmp_path: Path) -> None:
-    generator = tmp_path / "generator"
-    subprocess.run(["go", "build", "-o", generator, "."], cwd=SOURCE, check=True)
+@pytest.fixture(scope="module")
+def generator(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    program = tmp_path_factory.mktemp("generator") / "generator"
+    subprocess.run(["go", "build", "-o", program, "."], cwd=SOURCE, check=True)
+    return program
+
+
+def test_every_call_is_answered_and_every_message_is_queued_once(generator: Path) -> None:
     sent = 0
     with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client:
         for number in range(MAILBOXES):
             client.sessions.register_device(f"user{number}", DEVICE)
+        client.kv.batch_write([Put(b"key%08d" % number, b"value") for number in range(KEYS)])
         for operation in ("put", "get", "send"):
             for system in ("kvraft", "kvraft-pipeline"):
-                command = [generator, f"--system={system}", f"--endpoints={cluster.endpoints}"]
+                command = [str(generator), f"--system={system}", f"--endpoints={cluster.endpoints}"]
                 options = [
                     "--callers=8",
+                    "--connections=2",
                     "--seconds=1",
                     f"--mailboxes={MAILBOXES}",
                     f"--operation={operation}",
@@ -46,3 +54,20 @@ def test_every_call_is_answered_and_every_message_is_queued_once(tmp_path: Path)
                 sent += told["operations"] if operation == "send" else 0
         queues = [client.messages.queue(f"user{number}", DEVICE).queue for number in range(MAILBOXES)]
     assert sum(queue.live for queue in queues) == sent
+
+
+def test_every_delivery_that_counts_was_acknowledged(generator: Path) -> None:
+    with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client:
+        command = [
+            str(generator),
+            "--system=kvraft",
+            f"--endpoints={cluster.endpoints}",
+            "--operation=deliver",
+        ]
+        options = ["--callers=8", "--seconds=1", f"--mailboxes={MAILBOXES}"]
+        result = json.loads(subprocess.run([*command, *options], check=True, stdout=subprocess.PIPE).stdout)
+        queues = [client.messages.queue(f"user{number}", DEVICE).queue for number in range(MAILBOXES)]
+    assert result["operations"] > result["failures"] == 0
+    assert sum(queue.live for queue in queues) == 0
+    # The setup delivers one more message to each mailbox.
+    assert sum(queue.acked for queue in queues) == result["operations"] + MAILBOXES

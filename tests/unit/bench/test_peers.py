@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from bench.load import Measured
-from bench.peers import report, results
+from bench.peers import report, results, workloads
+from bench.peers.contenders import KEYS, PAIRS
 from bench.peers.results import Comparison, Round
 
 
-def _round(rate: float, failures: int = 0) -> Round:
-    measured = Measured(operations_per_s=rate, p50_ms=1, p99_ms=2, operations=10, failures=failures)
+def _round(rate: float, failures: int = 0, p50_ms: float = 1) -> Round:
+    measured = Measured(operations_per_s=rate, p50_ms=p50_ms, p99_ms=2, operations=10, failures=failures)
     return Round(measured=measured, client_us=3, leader_us=4, follower_us=5, front_us=0)
 
 
@@ -43,3 +45,35 @@ def test_what_is_measured_again_takes_the_place_of_the_earlier(tmp_path: Path) -
     assert results.keep(file, again) == results.load(file)
     assert [each.callers for each in results.load(file)] == [1, 64]
     assert again in results.load(file)
+
+
+def test_workloads_with_other_connections_are_kept_apart(tmp_path: Path) -> None:
+    shared = _comparison(ours=[_round(1)])
+    results.keep(tmp_path / "peers.json", replace(shared, connections=64))
+    assert [each.connections for each in results.keep(tmp_path / "peers.json", shared)] == [1, 64]
+
+
+def test_the_summary_has_per_round_ratios_of_throughput_and_latency() -> None:
+    name, reference = PAIRS[0]
+    rounds = {
+        reference: [_round(100, p50_ms=1), _round(10, p50_ms=8), _round(200, p50_ms=2)],
+        name: [_round(200, p50_ms=3), _round(30, p50_ms=24), _round(100, p50_ms=1)],
+    }
+    summary = report.summary([replace(_comparison(), rounds=rounds)])
+    assert f"| put | 64 | {name} | {reference} | 2.00 | 0.50-3.00 | 3.00 |" in summary
+
+
+def test_an_incomplete_setup_is_reported_as_the_result() -> None:
+    found = replace(_comparison(), incomplete={"theirs": "round 1: 3 of 9 consumers were created"})
+    assert "| theirs | INCOMPLETE in round 1: 3 of 9 consumers were created |" in report.document([found])
+
+
+def test_the_suite_names_existing_contenders() -> None:
+    assert {key for _, keys in workloads.core_suite() for key in keys} <= set(KEYS)
+
+
+def test_published_results_can_be_read() -> None:
+    files = list((Path(__file__).parents[3] / "bench" / "results").glob("*/peers.json"))
+    assert files
+    for file in files:
+        assert "### Ratios" in report.document(results.load(file))
