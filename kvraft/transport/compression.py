@@ -1,0 +1,54 @@
+"""Message compression with gzip and deflate."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+
+import grpc
+
+from kvraft.transport.fields import StatusError
+from kvraft.transport.limits import SMALL_MESSAGE_BYTES
+
+IDENTITY = b"identity"
+WINDOW_BITS = {b"gzip": 16 + zlib.MAX_WBITS, b"deflate": zlib.MAX_WBITS}
+"""The zlib format of each supported `grpc-encoding`."""
+
+
+def compress(message: bytes, encoding: bytes) -> bytes:
+    """Compresses a message at the fastest level."""
+    return zlib.compress(message, 1, WINDOW_BITS[encoding])
+
+
+async def decompress(message: bytes, encoding: bytes, size_max: int, lock: asyncio.Lock) -> bytes:
+    """Returns the message, or its first `size_max + 1` bytes if it is larger. Raises StatusError.
+
+    Large messages are inflated in a thread, one per `lock` at a time, so that a compression bomb delays
+    neither the event loop nor other connections."""
+    if encoding not in WINDOW_BITS:
+        raise StatusError(grpc.StatusCode.INTERNAL, "a message is compressed, but grpc-encoding is not set")
+    small_max = min(size_max, SMALL_MESSAGE_BYTES)
+    if len(small := _inflate(message, encoding, small_max)) <= small_max:
+        return small
+    async with lock:
+        return await asyncio.get_running_loop().run_in_executor(
+            _thread(), _inflate, message, encoding, size_max
+        )
+
+
+def _inflate(message: bytes, encoding: bytes, size_max: int) -> bytes:
+    inflater = zlib.decompressobj(WINDOW_BITS[encoding])
+    try:
+        inflated = inflater.decompress(message, size_max + 1)
+        if len(inflated) > size_max or (inflater.eof and not inflater.unused_data):
+            return inflated
+    except zlib.error:
+        pass
+    raise StatusError(grpc.StatusCode.INTERNAL, f"a message is not valid {encoding.decode()} data")
+
+
+@cache
+def _thread() -> ThreadPoolExecutor:
+    return ThreadPoolExecutor(1, thread_name_prefix="kvraft-inflate")

@@ -1,0 +1,235 @@
+"""One HTTP/2 connection of a server or a channel: socket I/O, backpressure and keepalive."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import ssl
+from collections.abc import Sequence
+from time import monotonic
+from typing import cast
+
+from kvraft.transport import fields, limits
+from kvraft.transport.floods import FloodGuard
+from kvraft.transport.limits import Limits
+from kvraft.transport.nghttp2 import ProtocolError, Session, Stream
+from kvraft.transport.tls import Tls
+from kvraft.transport.uploads import Uploads
+
+WRITE_BYTES = 128 << 10
+"""The output taken from the session for one write. The rest stays with its streams under backpressure."""
+LINGER_S = 1.0
+"""How long a closed connection waits for the peer to read the rest and close its side."""
+STALL_GRACE_S = 0.25
+"""A timeout is confirmed after this delay, because timers run before reads when this process was stalled."""
+
+
+class Connection(asyncio.Protocol):
+    """Subclasses decide what happens with streams that have no owner."""
+
+    def __init__(self, port_limits: Limits, tls: Tls | None, *, is_server: bool) -> None:
+        self.limits = port_limits
+        self.loop = asyncio.get_running_loop()
+        self.session = Session(
+            is_server=is_server,
+            streams_max=limits.STREAMS_MAX,
+            window_bytes=port_limits.window_bytes,
+            connection_window_bytes=limits.CONNECTION_WINDOW_BYTES,
+            metadata_bytes_max=limits.METADATA_BYTES_MAX,
+            continuations_max=limits.CONTINUATIONS_MAX,
+        )
+        self.uploads = Uploads(port_limits.upload_bytes_max)
+        self.inflating = asyncio.Lock()
+        self.close_reason = ""
+        """Empty while the connection is open."""
+        self._tls = tls
+        self._socket: asyncio.Transport
+        self._context = contextvars.Context()
+        """For callbacks, which would otherwise keep the variables of the call that scheduled them."""
+        self._heard_s = monotonic()
+        self._floods = FloodGuard(self._heard_s)
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_paused = False
+        self._is_flush_due = False
+        self._is_flushing = False
+
+    # --- for subclasses -----------------------------------------------------------------------
+
+    def _dispatch(self, streams: Sequence[Stream]) -> None:
+        """Passes on the changes of streams."""
+        for stream in streams:
+            if stream.owner is not None:
+                stream.owner.on_change()
+
+    def _on_received(self) -> None:
+        """Called after the streams were dispatched for a read."""
+
+    def _on_flushed(self) -> None:
+        """Called when everything is written that can be."""
+
+    def _on_interval(self) -> None:
+        """Called about once per keepalive interval."""
+
+    def _on_violation(self, reason: str) -> None:
+        """Called before the connection is closed for a flood."""
+
+    # --- input --------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._socket = cast(asyncio.Transport, transport)
+        self._set_timer(min(self.limits.handshake_timeout_s, self.limits.keepalive_interval_s))
+        self._opened_s = monotonic()
+        self.data_received(b"")
+
+    def data_received(self, data: bytes) -> None:
+        if self.close_reason:
+            return
+        session, tls = self.session, self._tls
+        self._heard_s = now_s = monotonic()
+        try:
+            session.receive(data if tls is None else tls.decrypt(data), now_s)
+        except ssl.SSLError as error:
+            self.close(f"TLS failed: {getattr(error, 'verify_message', None) or error.reason or error}")
+            return
+        except ProtocolError as error:
+            self.close(f"HTTP/2 protocol error: {error}", fields.PROTOCOL_ERROR)
+            return
+        if violation := self._floods.violation(session, now_s):
+            self._on_violation(violation)
+            self.close(violation, fields.ENHANCE_YOUR_CALM)
+            return
+        if changed := session.take_changed():
+            self._dispatch(changed)
+        self._on_received()
+        if tls is not None and tls.is_closed:
+            self.close("the peer closed the connection")
+        else:
+            self.flush()
+
+    # --- output -------------------------------------------------------------------------------
+
+    def flush_soon(self) -> None:
+        """Writes the output in one system call, together with whatever is queued until then."""
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            self.loop.call_soon(self._flush_due, context=self._context)
+
+    def _flush_due(self) -> None:
+        self._is_flush_due = False
+        self.flush()
+
+    def flush(self) -> None:
+        """Writes as much output as the socket takes."""
+        if self._is_flushing:
+            self.flush_soon()
+            return
+        session = self.session
+        self._is_flushing = True
+        try:
+            while not self._is_paused and not self.close_reason and self._write():
+                pass
+        except (ProtocolError, ssl.SSLError) as error:
+            self.abort(f"cannot send: {error}")
+        finally:
+            self._is_flushing = False
+        if changed := session.take_changed():
+            self._dispatch(changed)
+        if session.is_over:
+            self.close("the connection was shut down")
+        self._on_flushed()
+
+    def _write(self) -> bool:
+        """Returns whether there may be more to write."""
+        tls = self._tls
+        plain = self.session.take_output(WRITE_BYTES) if tls is None or tls.is_established else b""
+        data = plain if tls is None else tls.encrypt(plain)
+        if self._socket.is_closing():
+            return False
+        if data:
+            self._socket.write(data)
+        return len(plain) >= WRITE_BYTES
+
+    def pause_writing(self) -> None:
+        self._is_paused = True
+
+    def resume_writing(self) -> None:
+        self._is_paused = False
+        self.flush_soon()
+
+    # --- keepalive ----------------------------------------------------------------------------
+
+    def _set_timer(self, delay_s: float) -> None:
+        self._timer = self.loop.call_later(delay_s, self._keep_alive, context=self._context)
+
+    def _keep_alive(self) -> None:
+        if not self.session.has_settings:
+            left_s = self._opened_s + self.limits.handshake_timeout_s - monotonic()
+            if left_s > 0:
+                self._set_timer(min(left_s, self.limits.keepalive_interval_s))
+            else:
+                self._timer = self.loop.call_later(STALL_GRACE_S, self._confirm_handshake)
+            return
+        left_s = self._heard_s + self.limits.keepalive_interval_s - monotonic()
+        if left_s > 0:
+            self._set_timer(left_s)
+        else:
+            self._timer = self.loop.call_later(
+                self.limits.keepalive_timeout_s, self._expect_input, self._heard_s, False
+            )
+            self.session.ping()
+            self.flush()
+        if not self.close_reason:
+            self._on_interval()
+
+    def _confirm_handshake(self) -> None:
+        if self.session.has_settings:
+            self._keep_alive()
+        else:
+            self.abort("the handshake timed out")
+
+    def _expect_input(self, heard_s: float, is_final: bool) -> None:
+        if self._heard_s != heard_s:
+            self._keep_alive()
+        elif is_final:
+            self.abort("the peer did not answer a keepalive ping")
+        else:
+            self._timer = self.loop.call_later(STALL_GRACE_S, self._expect_input, heard_s, True)
+
+    # --- closing ------------------------------------------------------------------------------
+
+    def close(self, reason: str, error_code: int | None = None) -> None:
+        """Fails the open calls, and closes the socket after what was written. `error_code` is sent in a
+        GOAWAY."""
+        if self.close_reason:
+            return
+        with contextlib.suppress(ProtocolError, ssl.SSLError, OSError):
+            if error_code is not None:
+                self.session.go_away(error_code, reason.encode())
+                self._write()
+            if not self._socket.is_closing():
+                if self._tls is not None:
+                    self._socket.write(self._tls.close())
+                self._socket.write_eof()
+        self._end(reason)
+        self._timer = self.loop.call_later(LINGER_S, self._socket.abort, context=self._context)
+
+    def abort(self, reason: str) -> None:
+        """Fails the open calls and closes the socket at once."""
+        self._end(reason)
+        self._socket.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._end("the peer closed the connection" if exc is None else f"the connection failed: {exc}")
+
+    def eof_received(self) -> None:
+        self.abort("the peer closed the connection")
+
+    def _end(self, reason: str) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if not self.close_reason:
+            self.close_reason = reason
+            self.session.close()
+            self._dispatch(self.session.take_changed())

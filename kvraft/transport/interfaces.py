@@ -1,0 +1,83 @@
+"""What this transport offers beyond `grpc.aio`. Importable without the binding."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Protocol
+
+from kvraft.tls.files import Pem
+
+if TYPE_CHECKING:
+    import grpc
+
+    from kvraft.transport.nghttp2 import Stream
+
+
+class DirectStream(ABC):
+    """A call whose messages can bypass tasks and queues."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def try_write(self, message: Any) -> bool:
+        """Writes a message to the socket now. Returns False, and sends nothing, under backpressure."""
+
+    @abstractmethod
+    async def read_each(self, on_message: Callable[[Any], None]) -> None:
+        """Calls `on_message` for each message as the socket is read, until the stream ends. Raises what
+        reading or `on_message` raises."""
+
+
+class UnaryCalls(Protocol):
+    """Complete unary calls with the same connection, method and metadata.
+
+    Each must be ended with `respond` or `fail`, followed by `flush`, or be given to `serve_in_task`."""
+
+    @property
+    def requests(self) -> Sequence[tuple[Stream, bytes]]:
+        """The stream and the serialized request of each call. `Stream.is_finished` tells that the call was
+        cancelled or has expired."""
+        ...
+
+    def peer(self) -> str: ...
+
+    def auth_context(self) -> Mapping[str, Iterable[bytes]]: ...
+
+    def invocation_metadata(self) -> Sequence[tuple[str, str | bytes]]: ...
+
+    def respond(self, stream: Stream, response: bytes) -> bool:
+        """Returns False if the caller no longer waits."""
+        ...
+
+    def fail(self, stream: Stream, status: grpc.Status) -> bool:
+        """Returns False if the caller no longer waits."""
+        ...
+
+    def when_sent(self, stream: Stream, callback: Callable[[], None]) -> None:
+        """Calls back once the transport has released the response."""
+        ...
+
+    def serve_in_task(self, stream: Stream) -> None:
+        """Passes a call to the method's ordinary handler."""
+        ...
+
+    def flush(self) -> None: ...
+
+
+UnaryHandler = Callable[[UnaryCalls], None]
+PemSource = Callable[[], Pem]
+"""Returns the current TLS files. Called for each new connection."""
+
+
+class BatchingServer(ABC):
+    """A server that can pass unary calls on without a task for each."""
+
+    @abstractmethod
+    def add_port(self, address: str, tls: PemSource | None) -> int:
+        """Binds an address and returns its port; 0 for a Unix socket. Raises OSError."""
+
+    @abstractmethod
+    def add_unary_handlers(self, handlers: Mapping[str, UnaryHandler]) -> None:
+        """Registers handlers by path. The method's ordinary handler still serves requests that are large,
+        compressed or slow to arrive."""

@@ -1,0 +1,224 @@
+"""The messages of one call, in both directions.
+
+Backpressure is end to end. A stream's window opens only as its reader takes messages, and a large write
+returns only when the peer's window and the socket have taken it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import Callable
+from typing import Any, ClassVar, NoReturn
+
+import grpc
+import grpc.aio
+
+from kvraft.transport import compression
+from kvraft.transport.connection import Connection
+from kvraft.transport.fields import StatusError
+from kvraft.transport.interfaces import DirectStream
+from kvraft.transport.limits import SMALL_MESSAGE_BYTES
+from kvraft.transport.nghttp2 import Stream
+
+Codec = Callable[[Any], Any] | None
+"""A serializer or deserializer; None passes bytes through."""
+
+PREFIX_BYTES = 5
+READS_PER_YIELD = 8
+"""A reader that finds messages waiting lets other tasks run after this many."""
+EOF: Any = grpc.aio.EOF
+
+
+class Messages(DirectStream):
+    """The base of server and client calls. One task at a time may read."""
+
+    __slots__ = (
+        "_connection",
+        "_consumer",
+        "_decode",
+        "_encode",
+        "_encoding",
+        "_is_uploading",
+        "_reader",
+        "_reads",
+        "_stream",
+        "_writers",
+        "was_compressed",
+    )
+    SIDE: ClassVar[str]
+    """The prefix of grpcio's size errors, by which released clients recognize them."""
+
+    def __init__(self, decode: Codec, encode: Codec) -> None:
+        self._decode = decode
+        self._encode = encode
+        self._encoding = compression.IDENTITY
+        """The `grpc-encoding` of received messages."""
+        self._reader: asyncio.Future[None] | None = None
+        self._writers: list[asyncio.Future[None]] = []
+        self._consumer: Callable[[Any], None] | None = None
+        self._reads = 0
+        self._is_uploading = False
+        self.was_compressed = False
+        """Whether the last message was received compressed."""
+
+    def _attach(self, connection: Connection, stream: Stream) -> None:
+        self._connection = connection
+        self._stream = stream
+        stream.owner = self
+
+    @abstractmethod
+    def _fail(self, error: StatusError) -> NoReturn:
+        """Ends the call because of an invalid message, and raises what its user expects."""
+
+    @abstractmethod
+    async def read(self) -> Any:
+        """Returns the next message, or `grpc.aio.EOF`."""
+
+    def on_change(self) -> None:
+        """Called by the connection when the stream has received something, drained or closed."""
+        stream, reader = self._stream, self._reader
+        if self._writers and not stream.unsent_bytes:
+            for writer in self._writers:
+                if not writer.done():
+                    writer.set_result(None)
+            self._writers.clear()
+        if reader is not None and not reader.done():
+            try:
+                if self._consumer is not None:
+                    self._push(self._consumer)
+                if self._is_readable() and not reader.done():
+                    reader.set_result(None)
+            except Exception as error:  # noqa: BLE001 - raised in the reading task
+                if not reader.done():
+                    reader.set_exception(error)
+        if stream.is_closed:
+            stream.owner = None
+            self._end_upload()
+
+    # --- reading ------------------------------------------------------------------------------
+
+    def __aiter__(self) -> Messages:
+        return self
+
+    async def __anext__(self) -> Any:
+        message = await self.read()
+        if message is EOF:
+            raise StopAsyncIteration
+        return message
+
+    async def read_each(self, on_message: Callable[[Any], None]) -> None:
+        self._consumer = on_message
+        try:
+            async for message in self:
+                on_message(message)
+        finally:
+            self._consumer = None
+
+    async def _read(self) -> Any:
+        try:
+            return await self._next()
+        except StatusError as error:
+            error.__traceback__ = None  # its frames hold the message
+            self._fail(error)
+
+    async def _next(self) -> Any:
+        stream = self._stream
+        self._reads += 1
+        if self._reads % READS_PER_YIELD == 0:
+            await asyncio.sleep(0)
+        while not self._is_readable():
+            self._reads = 0
+            self._reader = self._connection.loop.create_future()
+            try:
+                await self._reader
+            finally:
+                self._reader = None
+        flag, message = stream.next_flag, self._take()
+        if message is None:
+            if stream.received_bytes and stream.is_ended:
+                raise StatusError(grpc.StatusCode.INTERNAL, "the stream ended in the middle of a message")
+            return EOF
+        if flag > 1:
+            raise StatusError(grpc.StatusCode.INTERNAL, f"a message has the invalid compression flag {flag}")
+        self.was_compressed = flag == 1
+        if self.was_compressed:
+            size_max, lock = self._connection.limits.message_bytes_max, self._connection.inflating
+            message = await compression.decompress(message, self._encoding, size_max, lock)
+            self._check_size("Received", len(message))
+        return message if self._decode is None else self._decode(message)
+
+    def _push(self, consumer: Callable[[Any], None]) -> None:
+        """Delivers complete messages, and leaves anything unusual to the reading task."""
+        stream, decode = self._stream, self._decode
+        size_max = self._connection.limits.message_bytes_max + PREFIX_BYTES
+        while 0 < stream.next_size <= size_max and not stream.next_flag:
+            if (message := self._take()) is None:
+                return
+            consumer(message if decode is None else decode(message))
+
+    def _take(self) -> bytes | None:
+        message = self._stream.take_message()
+        if self._is_uploading and message is not None:
+            self._end_upload()
+        return message
+
+    def _is_readable(self) -> bool:
+        """Returns whether a read would return now. If not, opens the window for the next message."""
+        stream, connection = self._stream, self._connection
+        size, received = stream.next_size, stream.received_bytes
+        if size:
+            self._check_size("Received", size - PREFIX_BYTES)
+        if 0 < size <= received or stream.is_ended or stream.is_closed:
+            return True
+        allowed = window = connection.limits.window_bytes
+        if size > window:
+            self._is_uploading = True
+            if connection.uploads.admit(self, size):
+                allowed += size
+        available = stream.window_bytes
+        increment = allowed - received - available
+        if available >= 0 and (increment >= window // 2 or (increment > 0 and received + available < size)):
+            stream.open_window(increment)
+            connection.flush_soon()
+        return False
+
+    def _end_upload(self) -> None:
+        if self._is_uploading:
+            self._is_uploading = False
+            self._connection.uploads.release(self)
+
+    def _check_size(self, verb: str, size_bytes: int) -> None:
+        if size_bytes > (size_max := self._connection.limits.message_bytes_max):
+            details = f"{self.SIDE}: {verb} message larger than max ({size_bytes} vs. {size_max})"
+            raise StatusError(grpc.StatusCode.RESOURCE_EXHAUSTED, details)
+
+    # --- writing ------------------------------------------------------------------------------
+
+    def try_write(self, message: Any) -> bool:
+        stream = self._stream
+        if stream.is_finished or stream.unsent_bytes > SMALL_MESSAGE_BYTES:
+            return False
+        data = message if self._encode is None else self._encode(message)
+        if len(data) > self._connection.limits.message_bytes_max:
+            return False  # `write` reports it
+        stream.send_message(data)
+        self._connection.flush()
+        return True
+
+    def _queue(self, message: Any, encoding: bytes = compression.IDENTITY) -> None:
+        data = message if self._encode is None else self._encode(message)
+        try:
+            self._check_size("Sent", len(data))
+        except StatusError as error:
+            self._fail(error)
+        if encoding == compression.IDENTITY:
+            self._stream.send_message(data)
+        else:
+            self._stream.send_message(compression.compress(data, encoding), True)
+        self._connection.flush_soon()
+
+    async def _drain(self) -> None:
+        while self._stream.unsent_bytes > SMALL_MESSAGE_BYTES:
+            self._writers.append(self._connection.loop.create_future())
+            await self._writers[-1]

@@ -1,0 +1,151 @@
+"""A gRPC server in the running event loop, with the methods of `grpc.aio.Server` that a node uses."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Iterable, Mapping
+from functools import partial
+from operator import attrgetter
+from typing import Any
+
+import grpc
+import structlog
+
+from kvraft.transport import listeners
+from kvraft.transport.interfaces import BatchingServer, PemSource, UnaryHandler
+from kvraft.transport.limits import Limits
+from kvraft.transport.request_head import RequestHead, RequestHeads
+from kvraft.transport.server_connection import ServerConnection
+from kvraft.transport.tls import Tls
+
+_log = structlog.get_logger(__name__)
+
+
+class Server(BatchingServer):
+    """Serves the handlers that generated code adds to it."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.limits = limits
+        self._handlers: list[grpc.GenericRpcHandler] = []
+        self._unary_handlers: dict[str, UnaryHandler] = {}
+        self.heads = RequestHeads(self._unary_handlers)
+        self._bound: list[tuple[socket.socket, PemSource | None]] = []
+        self._socket_files: list[str] = []
+        self._listeners: list[asyncio.Server] = []
+        self._connections: set[ServerConnection] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._has_no_connections = asyncio.Event()
+        self._has_no_connections.set()
+        self._is_stopping = False
+        self.held_bytes = 0
+        """The buffers of all connections."""
+
+    def add_generic_rpc_handlers(self, handlers: Iterable[grpc.GenericRpcHandler]) -> None:
+        self._handlers.extend(handlers)
+
+    def add_registered_method_handlers(self, _service: str, _handlers: object) -> None:
+        """Does nothing: generated code adds the same methods as a generic handler."""
+
+    def add_unary_handlers(self, handlers: Mapping[str, UnaryHandler]) -> None:
+        self._unary_handlers.update(handlers)
+        self.heads.clear()
+
+    def add_insecure_port(self, address: str) -> int:
+        """Binds `host:port` or `unix:path` without TLS, and returns the port. Raises OSError."""
+        return self.add_port(address, None)
+
+    def add_port(self, address: str, tls: PemSource | None) -> int:
+        bound = listeners.bind(address)
+        self._bound += [(each, tls) for each in bound]
+        if address.startswith(listeners.LOCAL):
+            self._socket_files.append(address.removeprefix(listeners.LOCAL))
+            return 0
+        return int(bound[0].getsockname()[1])
+
+    async def start(self) -> None:
+        loop = asyncio.get_running_loop()
+        while self._bound:
+            listener, tls = self._bound.pop()
+            create = loop.create_unix_server if listener.family == socket.AF_UNIX else loop.create_server
+            accept = partial(self._accept, tls)
+            self._listeners.append(await create(accept, sock=listener, backlog=listeners.BACKLOG))
+
+    async def stop(self, grace: float | None) -> None:
+        """Stops accepting, lets open calls finish for `grace` seconds, then cancels the rest."""
+        self._is_stopping = True
+        for listener in self._listeners:
+            listener.close()
+        for unstarted, _ in self._bound:
+            unstarted.close()
+        self._listeners.clear()
+        self._bound.clear()
+        while self._socket_files:
+            listeners.remove_socket_file(self._socket_files.pop())
+        if grace:
+            for connection in list(self._connections):
+                connection.shut_down()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(grace):
+                    await self._has_no_connections.wait()
+        for connection in list(self._connections):
+            connection.flush()
+            connection.abort("the server is stopping")
+        await self._has_no_connections.wait()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+
+    def _accept(self, tls: PemSource | None) -> asyncio.Protocol:
+        if self._is_stopping or len(self._connections) >= self.limits.connections_max:
+            return _Refused()
+        return ServerConnection(self, None if tls is None else Tls(tls()))
+
+    # --- for connections ----------------------------------------------------------------------
+
+    def handler_of(self, head: RequestHead) -> Any:
+        """Returns the `grpc.RpcMethodHandler` of a call, or None."""
+        for handlers in self._handlers:
+            if (handler := handlers.service(head)) is not None:
+                return handler
+        return None
+
+    def admit(self, connection: ServerConnection) -> bool:
+        """Checks the limit again, as several connections may be accepted before the first is opened."""
+        if self._is_stopping or len(self._connections) >= self.limits.connections_max:
+            return False
+        self._connections.add(connection)
+        self._has_no_connections.clear()
+        return True
+
+    def forget(self, connection: ServerConnection) -> None:
+        self._connections.discard(connection)
+        self.held_bytes -= connection.held_bytes
+        connection.held_bytes = 0
+        if not self._connections:
+            self._has_no_connections.set()
+
+    def track(self, task: asyncio.Task[None]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def account(self, change_bytes: int) -> None:
+        """Closes the connections with the largest buffers while the total is over the limit."""
+        self.held_bytes += change_bytes
+        while self.held_bytes > self.limits.held_bytes_max:
+            largest = max(self._connections, key=attrgetter("held_bytes"))
+            _log.warning(
+                "closing the connection with the largest buffers",
+                client=largest.peer,
+                bytes=largest.held_bytes,
+            )
+            self.held_bytes -= largest.held_bytes
+            largest.held_bytes = 0
+            largest.abort("the server's buffers are full")
+
+
+class _Refused(asyncio.Protocol):
+    """A connection beyond the limit."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()

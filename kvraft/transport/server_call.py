@@ -1,0 +1,209 @@
+"""A call that a task serves, and its context: the parts of `grpc.aio.ServicerContext` that handlers use."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import traceback
+from collections.abc import Iterable, Mapping
+from typing import Any, NoReturn
+
+import grpc
+import grpc.aio
+import structlog
+
+from kvraft.transport import compression, fields
+from kvraft.transport.connection import Connection
+from kvraft.transport.fields import Metadata, StatusError
+from kvraft.transport.messages import EOF, Messages
+from kvraft.transport.nghttp2 import Fields, Stream
+from kvraft.transport.request_head import RequestHead
+
+_log = structlog.get_logger(__name__)
+_ENCODINGS = {grpc.Compression.Gzip: b"gzip", grpc.Compression.Deflate: b"deflate"}
+
+
+class ServerCall(Messages):
+    """Cancels its handler when the client cancels, the deadline passes or the connection ends."""
+
+    __slots__ = (
+        "_auth_context",
+        "_code",
+        "_details",
+        "_has_headers",
+        "_has_status",
+        "_head",
+        "_is_next_plain",
+        "_peer",
+        "_response_encoding",
+        "_task",
+        "_trailers",
+    )
+    SIDE = "SERVER"
+
+    def __init__(
+        self, head: RequestHead, handler: Any, peer: str, auth_context: Mapping[str, Iterable[bytes]]
+    ) -> None:
+        super().__init__(handler.request_deserializer, handler.response_serializer)
+        self._head = head
+        self._peer = peer
+        self._auth_context = auth_context
+        self._encoding = head.encoding
+        self._response_encoding = compression.IDENTITY
+        self._is_next_plain = self._has_headers = self._has_status = False
+        self._code, self._details = grpc.StatusCode.OK, ""
+        self._trailers: Metadata = ()
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self, connection: Connection, stream: Stream, handler: Any) -> asyncio.Task[None]:
+        """Runs the handler in a task, which lasts until a large response is sent."""
+        self._attach(connection, stream)
+        self._task = task = connection.loop.create_task(self._run(handler), context=contextvars.Context())
+        task.add_done_callback(self._on_done)
+        return task
+
+    async def _run(self, handler: Any) -> None:
+        try:
+            await self._serve(handler)
+        except grpc.aio.AbortError:
+            pass
+        except Exception as error:  # noqa: BLE001 - its text may contain user data, so it is not passed on
+            if self._code is grpc.StatusCode.OK:
+                self._code, self._details = grpc.StatusCode.UNKNOWN, "unexpected error in the handler"
+                frames = [f"{f.filename}:{f.lineno}" for f in traceback.extract_tb(error.__traceback__)]
+                name = type(error).__name__
+                _log.error("handler failed", method=self._head.method, error=name, frames=frames)
+        self._finish()
+        await self._drain()
+
+    async def _serve(self, handler: Any) -> None:
+        request = self if handler.request_streaming else await self.read()
+        if request is EOF:
+            await self.abort(grpc.StatusCode.UNIMPLEMENTED, "the call has no request message")
+        behavior = (
+            handler.stream_unary or handler.stream_stream or handler.unary_unary or handler.unary_stream
+        )
+        result = behavior(request, self)
+        if inspect.isasyncgen(result):
+            async for response in result:
+                await self.write(response)
+            return
+        response = await result
+        if not handler.response_streaming and self._code is grpc.StatusCode.OK:
+            self._send(response)
+
+    def _on_done(self, task: asyncio.Task[None]) -> None:
+        self._task = None
+        self._end_upload()
+        if task.cancelled():
+            self.terminate(grpc.StatusCode.CANCELLED, "the handler was cancelled")
+
+    def on_change(self) -> None:
+        if self._stream.is_closed and not self._has_status:
+            self._cancel_handler()
+        super().on_change()
+
+    def _cancel_handler(self) -> None:
+        task, self._task = self._task, None
+        if task is not None:
+            task.cancel()
+
+    def terminate(self, code: grpc.StatusCode, details: str) -> None:
+        """Ends the call now and cancels its handler. A status cannot overtake unsent messages, so a stream
+        that has some is reset."""
+        if self._stream.unsent_bytes:
+            self._connection.flush()
+        if self._stream.unsent_bytes:
+            self._stream.reset(fields.CANCEL)
+            self._connection.flush_soon()
+        else:
+            self._code, self._details, self._trailers = code, details, ()
+            self._finish()
+        self._cancel_handler()
+
+    def _fail(self, error: StatusError) -> NoReturn:
+        self.terminate(error.code, error.details)
+        raise asyncio.CancelledError
+
+    def _send(self, response: Any) -> None:
+        if self._stream.is_finished:
+            raise asyncio.CancelledError
+        self._send_headers(())
+        self._queue(response, compression.IDENTITY if self._is_next_plain else self._response_encoding)
+        self._is_next_plain = False
+
+    def _send_headers(self, metadata: Metadata) -> None:
+        if self._has_headers:
+            return
+        self._has_headers = True
+        extra = list(fields.encode_metadata(metadata))
+        if self._response_encoding != compression.IDENTITY:
+            extra.append((b"grpc-encoding", self._response_encoding))
+        headers = Fields((*fields.RESPONSE_PAIRS, *extra)) if extra else fields.RESPONSE_HEADERS
+        self._stream.send_headers(headers)
+
+    def _finish(self) -> None:
+        if self._stream.is_finished:
+            return
+        if not self._has_headers:
+            trailers = fields.status_only(self._code, self._details, self._trailers)
+        elif self._code is grpc.StatusCode.OK and not self._trailers:
+            trailers = fields.OK_TRAILERS
+        else:
+            trailers = Fields(fields.encode_status(self._code, self._details, self._trailers))
+        self._has_status = True
+        self._stream.finish(trailers)
+        self._connection.flush_soon()
+
+    # --- the context --------------------------------------------------------------------------
+
+    def peer(self) -> str:
+        return self._peer
+
+    def auth_context(self) -> Mapping[str, Iterable[bytes]]:
+        return self._auth_context
+
+    def invocation_metadata(self) -> Metadata:
+        return self._head.invocation_metadata
+
+    async def read(self) -> Any:
+        message = EOF if self._stream.is_finished else await self._read()
+        if self._stream.is_finished:
+            raise asyncio.CancelledError  # a cancelled upload must not look complete
+        return message
+
+    async def write(self, response: Any) -> None:
+        self._send(response)
+        del response
+        await self._drain()
+
+    def try_write(self, message: Any) -> bool:
+        return self._has_headers and super().try_write(message)
+
+    async def send_initial_metadata(self, metadata: Metadata) -> None:
+        self._send_headers(metadata)
+        self._connection.flush_soon()
+
+    async def abort(self, code: grpc.StatusCode, details: str = "", trailers: Metadata = ()) -> NoReturn:
+        self._code, self._details, self._trailers = code, details, trailers or self._trailers
+        self._finish()
+        raise grpc.aio.AbortError
+
+    def set_code(self, code: grpc.StatusCode) -> None:
+        self._code = code
+
+    def set_details(self, details: str) -> None:
+        self._details = details
+
+    def set_trailing_metadata(self, metadata: Metadata) -> None:
+        self._trailers = metadata
+
+    def set_compression(self, algorithm: grpc.Compression) -> None:
+        """Compresses the responses if the client accepts the algorithm. Must precede the headers."""
+        encoding = _ENCODINGS.get(algorithm, compression.IDENTITY)
+        if not self._has_headers and encoding in self._head.accepted_encodings.replace(b" ", b"").split(b","):
+            self._response_encoding = encoding
+
+    def disable_next_message_compression(self) -> None:
+        self._is_next_plain = True

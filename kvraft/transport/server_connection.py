@@ -1,0 +1,215 @@
+"""A connection that a server has accepted: dispatch of new streams, deadlines and graceful close."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from math import inf
+from time import monotonic
+from typing import Any, Protocol
+
+import grpc
+import structlog
+
+from kvraft.transport import fields
+from kvraft.transport.connection import Connection
+from kvraft.transport.limits import METADATA_BYTES_MAX, SMALL_MESSAGE_BYTES, Limits
+from kvraft.transport.listeners import peer_name
+from kvraft.transport.nghttp2 import Stream
+from kvraft.transport.request_head import RequestHead, RequestHeads
+from kvraft.transport.server_call import ServerCall
+from kvraft.transport.tls import Tls
+from kvraft.transport.unary import UnaryGroup
+
+BODY_WAIT_S = 0.02
+"""How long a batchable call may wait for its body. Then a task takes over, which can refuse it unread."""
+GOAWAY_WAIT_S = 0.25
+"""The longest wait between the two GOAWAY frames of a graceful close, for calls that are in transit."""
+
+_log = structlog.get_logger(__name__)
+_EXPIRED = (grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+_UNKNOWN_METHOD = fields.status_only(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+_OVERSIZED = fields.status_only(
+    grpc.StatusCode.RESOURCE_EXHAUSTED,
+    f"received metadata size exceeds the limit of {METADATA_BYTES_MAX} bytes",
+)
+
+
+class Port(Protocol):
+    """The server, as its connections use it."""
+
+    limits: Limits
+    heads: RequestHeads
+
+    def handler_of(self, head: RequestHead) -> Any: ...
+
+    def admit(self, connection: ServerConnection) -> bool: ...
+
+    def forget(self, connection: ServerConnection) -> None: ...
+
+    def track(self, task: asyncio.Task[None]) -> None: ...
+
+    def account(self, change_bytes: int) -> None: ...
+
+
+class ServerConnection(Connection):
+    """The server's side of one connection."""
+
+    def __init__(self, port: Port, tls: Tls | None) -> None:
+        super().__init__(port.limits, tls, is_server=True)
+        self._port = port
+        self.peer = ""
+        self.held_bytes = 0
+        """As last reported to the server."""
+        self._auth_context: Mapping[str, Iterable[bytes]] | None = None
+        self._incomplete: dict[Stream, RequestHead] = {}
+        """Batchable calls whose body has not arrived."""
+        self._body_timer: asyncio.TimerHandle | None = None
+        self._deadline_timer: asyncio.TimerHandle | None = None
+        self._deadline_s = inf
+        self._goaway_timer: asyncio.TimerHandle | None = None
+        self._goaway_acks = inf
+        """The number of ping acknowledgements at which the client has seen the first GOAWAY."""
+        self._opened_streams = 0
+        self._active_s = monotonic()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.peer = peer_name(transport.get_extra_info("peername"))
+        super().connection_made(transport)
+        if not self._port.admit(self):
+            self.abort("too many connections")
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        for timer in (self._body_timer, self._deadline_timer, self._goaway_timer):
+            if timer is not None:
+                timer.cancel()
+        self._incomplete.clear()
+        self._port.forget(self)
+
+    def auth_context(self) -> Mapping[str, Iterable[bytes]]:
+        if self._auth_context is None:
+            self._auth_context = {} if self._tls is None else self._tls.auth_context()
+        return self._auth_context
+
+    # --- new calls ----------------------------------------------------------------------------
+
+    def _dispatch(self, streams: Sequence[Stream]) -> None:
+        heads, incomplete = self._port.heads, self._incomplete
+        complete: dict[RequestHead, list[tuple[Stream, bytes]]] = {}
+        for stream in streams:
+            if (owner := stream.owner) is not None:
+                owner.on_change()
+                continue
+            if stream.is_finished or (block := stream.headers) is None:
+                continue
+            head = heads[block]
+            if head.unary_handler is None or stream.is_oversized:
+                self.start_task(stream, head)
+            elif (request := stream.only_message(SMALL_MESSAGE_BYTES)) is not None:
+                if incomplete:
+                    incomplete.pop(stream, None)
+                if head in complete:
+                    complete[head].append((stream, request))
+                else:
+                    complete[head] = [(stream, request)]
+            elif stream.is_ended or stream.next_size > SMALL_MESSAGE_BYTES:
+                self.start_task(stream, head)
+            else:
+                self._await_body(stream, head)
+        for head, requests in complete.items():
+            assert head.unary_handler is not None
+            head.unary_handler(UnaryGroup(self, head, requests))
+
+    def _await_body(self, stream: Stream, head: RequestHead) -> None:
+        self._incomplete[stream] = head
+        if self._body_timer is None:
+            self._body_timer = self.loop.call_later(BODY_WAIT_S, self._start_incomplete)
+
+    def _start_incomplete(self) -> None:
+        self._body_timer = None
+        for stream, head in list(self._incomplete.items()):
+            self.start_task(stream, head)
+
+    def start_task(self, stream: Stream, head: RequestHead) -> None:
+        """Serves a call with the ordinary handler of its method."""
+        self._incomplete.pop(stream, None)
+        if stream.is_finished:
+            return
+        refusal = _OVERSIZED if stream.is_oversized else head.refusal
+        handler = None if refusal else self._port.handler_of(head)
+        if handler is None:
+            stream.finish(refusal or _UNKNOWN_METHOD)
+            self.flush_soon()
+        else:
+            call = ServerCall(head, handler, self.peer, self.auth_context())
+            self._port.track(call.start(self, stream, handler))
+
+    # --- deadlines ----------------------------------------------------------------------------
+
+    def _on_received(self) -> None:
+        if self.session.deadline_s < self._deadline_s:
+            self._expire()
+        if self.session.ping_acks >= self._goaway_acks:
+            self._refuse_new_calls()
+
+    def _expire(self) -> None:
+        """Ends the calls that are past their deadline. One timer serves all calls of the connection."""
+        if self._deadline_timer is not None:
+            self._deadline_timer.cancel()
+        now_s = monotonic()
+        for stream in self.session.take_expired(now_s):
+            if isinstance(stream.owner, ServerCall):
+                stream.owner.terminate(*_EXPIRED)
+            elif stream.is_finished:
+                stream.reset(fields.CANCEL)
+            else:
+                stream.finish(fields.status_only(*_EXPIRED))
+            self.flush_soon()
+        self._deadline_s = self.session.deadline_s
+        if self._deadline_s < inf:
+            delay_s = min(max(self._deadline_s - now_s, 0.001), self.limits.idle_timeout_s)
+            self._deadline_timer = self.loop.call_later(delay_s, self._expire)
+
+    # --- limits -------------------------------------------------------------------------------
+
+    def _on_flushed(self) -> None:
+        held_bytes = self.session.held_bytes
+        if self._is_paused and not self.close_reason:
+            held_bytes += self._socket.get_write_buffer_size()
+        if change := held_bytes - self.held_bytes:
+            self.held_bytes = held_bytes
+            self._port.account(change)
+
+    def _on_violation(self, reason: str) -> None:
+        _log.warning("closing a connection that exceeds a protocol limit", client=self.peer, cause=reason)
+
+    def _on_interval(self) -> None:
+        session = self.session
+        if session.stream_count or session.opened_streams != self._opened_streams:
+            self._opened_streams, self._active_s = session.opened_streams, monotonic()
+        elif monotonic() - self._active_s >= self.limits.idle_timeout_s:
+            self.shut_down()
+
+    # --- graceful close -----------------------------------------------------------------------
+
+    def shut_down(self) -> None:
+        """Asks the client to use another connection, and closes this one after its calls (RFC 9113, 6.8)."""
+        if self.close_reason or self._goaway_timer is not None:
+            return
+        if not self.session.has_settings:
+            self.abort("the server is stopping")
+            return
+        self._goaway_acks = self.session.ping_acks + 1
+        self._goaway_timer = self.loop.call_later(GOAWAY_WAIT_S, self._refuse_new_calls)
+        self.session.announce_shutdown()
+        self.flush()  # a ping would overtake the GOAWAY
+        if not self.close_reason:
+            self.session.ping()
+            self.flush()
+
+    def _refuse_new_calls(self) -> None:
+        if self._goaway_acks < inf and not self.close_reason:
+            self._goaway_acks = inf
+            self.session.go_away(fields.NO_ERROR, b"")
+            self.flush()
