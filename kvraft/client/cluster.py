@@ -249,6 +249,10 @@ class Status:
     """Bytes copied so far by a running state compaction; otherwise None."""
     load: Load | None = None
     """Load statistics, if `with_load` was set."""
+    transport: str = "grpcio"
+    """The node's gRPC transport: "nghttp2" or "grpcio"."""
+    compiled: bool = False
+    """Whether the node runs the compiled state machine and storage modules."""
 
     @classmethod
     def of(cls, message: cluster_pb2.StatusResponse) -> Status:
@@ -276,6 +280,8 @@ class Status:
             feature_level_max=message.feature_level_max,
             compacted_bytes=message.compacted_bytes if message.HasField("compacted_bytes") else None,
             load=Load.of(message.load) if message.HasField("load") else None,
+            transport=message.transport or "grpcio",
+            compiled=message.compiled,
         )
 
 

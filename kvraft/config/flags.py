@@ -32,6 +32,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "address).",
         "peer_address": "Listen address for peers (default: the advertised address).",
         "client_connections_max": "Maximum concurrent client connections. The open file limit may lower it.",
+        "transport": "gRPC implementation for clients and peers: nghttp2, grpcio, or auto, which selects the "
+        "faster nghttp2 if it was built at installation. Members may differ.",
     },
     "Security": {
         "tls_cert_file": "PEM certificate of the client port, which then accepts only TLS.",

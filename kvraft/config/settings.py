@@ -25,6 +25,7 @@ from kvraft.config.values import FORMER_KEYS, KEYS, ConfigError, did_you_mean
 from kvraft.node.settings import NodeSettings
 from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.raft.settings import Settings
+from kvraft.wire.transports import TransportSetting, why_unavailable
 
 # `opentelemetry` is a namespace package: any one of its distributions makes it importable.
 _TRACING_PACKAGES = {
@@ -63,6 +64,7 @@ class ServerConfig:
     log_retained_bytes: int = NodeSettings().log_retained_bytes
     client_connections_max: int = 10_000
     """Fewer if the limit of open files leaves fewer."""
+    transport: TransportSetting = "auto"
     disk_reserve_bytes: int = 256 << 20
     """With less free on the disk, writes that grow the state are refused."""
     state_quota_bytes: int = 0
@@ -269,6 +271,8 @@ class _Found:
         self._check_links(config)
         if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
             self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
+        if config.transport == "nghttp2" and why_unavailable():
+            self._refuse("transport", f"is nghttp2, but {why_unavailable()}")
         return config
 
     def _accept(self, invitation: Invitation) -> None:

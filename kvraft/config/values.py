@@ -18,6 +18,7 @@ from kvraft.api.invitation import Invitation
 from kvraft.api.limits import LEASE_TTL_MS_MAX
 from kvraft.backup.retention import Retention
 from kvraft.process.logs import LogFormat, LogLevel
+from kvraft.wire.transports import TransportSetting
 
 _NODE_ID_MAX = (1 << 63) - 1
 SOCKET_PATH_BYTES_MAX = 107
@@ -207,6 +208,7 @@ KEYS: Mapping[str, ValueKind] = {
     "erasure_delay_ms": _whole_number(0, 1 << 40, _MILLISECONDS),
     "log_retained_bytes": _whole_number(0, 1 << 50, _BYTES),
     "client_connections_max": _whole_number(1, 1_000_000, ""),
+    "transport": _one_of(get_args(TransportSetting), "NAME"),
     "disk_reserve_bytes": _whole_number(0, 1 << 50, _BYTES),
     "state_quota_bytes": _whole_number(0, 1 << 50, _BYTES),
     "memory_bytes_max": _whole_number(32 << 20, 1 << 40, _BYTES),

@@ -44,10 +44,10 @@ class Histogram:
         self.total: float = 0
         """Of all values."""
 
-    def note(self, value: float) -> None:
-        """Counts a value."""
-        self.counts[bisect_left(self.bounds, value)] += 1
-        self.total += value
+    def note(self, value: float, count: int = 1) -> None:
+        """Counts a value `count` times."""
+        self.counts[bisect_left(self.bounds, value)] += count
+        self.total += value * count
 
     def time(self, job: Callable[[], T]) -> T:
         """Returns what a job does, and notes the seconds that it took. What it raises is not counted."""

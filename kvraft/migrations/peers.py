@@ -31,6 +31,7 @@ from kvraft.storage.state import receive_state
 from kvraft.storage.state.meta_records import decode_record, encode_record
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.tls.peer_names import is_of
+from kvraft.wire.transports import TransportSetting
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -126,11 +127,17 @@ def serve_late_members(port: PeerPort, file: Path, node: Node, network: PeerNetw
 class Peers:
     """Calls the other members. Both operations retry until they succeed."""
 
-    def __init__(self, identity: Identity, credentials: CallerCredentials | None, progress: Progress) -> None:
+    def __init__(
+        self,
+        identity: Identity,
+        credentials: CallerCredentials | None,
+        progress: Progress,
+        transport: TransportSetting = "auto",
+    ) -> None:
         self._identity = identity
         self._progress = progress
         self._channels = {
-            member.node_id: channels.channel(member.peer_address, credentials)
+            member.node_id: channels.channel(member.peer_address, credentials, transport)
             for member in identity.founders.records
             if member.node_id != identity.node_id
         }

@@ -148,14 +148,14 @@ async def _reconcile(
     """Returns the staged state once it is the one that the cluster continues from."""
     position = LogPosition(term=own.snapshot.metadata.term, index=own.snapshot.metadata.index)
     acceptor = _acceptor(staging, position)
-    port = PeerPort(config.peer_address, tls.peer_port)
+    port = PeerPort(config.peer_address, tls.peer_port, config.transport)
     addresses = {member.node_id: member.peer_address for member in own.identity.founders.records}
     MigrationServicer(
         own.identity, acceptor.handle, address_of=addresses.get, is_encrypted=tls.to_peers is not None
     ).add_to(port)
     try:
         await port.open()
-        async with aclosing(Peers(own.identity, tls.to_peers, progress)) as peers:
+        async with aclosing(Peers(own.identity, tls.to_peers, progress, config.transport)) as peers:
             if await peers.agree(acceptor) == position:
                 return own.snapshot
             staging.begin()

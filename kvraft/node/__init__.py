@@ -1,4 +1,4 @@
-"""The node's main loop: a single task that processes its inbox in steps, called turns.
+"""The node's main loop: a callback of the event loop that processes its inbox in steps, called turns.
 
 A request arrives (`node`) and its command is batched with others (`proposals`). A turn (`replica`) submits
 the batch to the leader (`forwarding`, on a follower). Raft determines the writes and messages
@@ -11,7 +11,7 @@ them as the node does. Only `node`, `worker` and `disk` use asyncio and threads.
 Modules:
 
     serving          the interface used by the client-facing services
-    node             the owner task, group commit and awaitable requests
+    node             scheduling of turns, group commit and awaitable requests
     replica          one turn, from inbox to effects; start here
     core             state shared by the replica's components
     leading          the leader's handling of local and forwarded requests

@@ -1,7 +1,7 @@
-"""The node: one task owns the replica and gives it turns; everything else posts and awaits.
+"""The node: the event loop gives the replica turns; everything else posts to it and waits.
 
 What comes from peers and from the disk is served at once. Requests of clients gather first: a turn
-with its messages and its fsync costs about as much for one command as for a hundred, so the owner lets
+with its messages and its fsync costs about as much for one command as for a hundred, so the node lets
 a crowd come together for a few milliseconds, the longer the larger it is (adaptive group commit). A
 lone caller never waits for company.
 """
@@ -9,6 +9,7 @@ lone caller never waits for company.
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache
@@ -26,8 +27,10 @@ from kvraft.node import levels
 from kvraft.node.alarms import Alarms
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
+from kvraft.node.reads import OnFresh
 from kvraft.node.refusals import request_error
 from kvraft.node.replica import Replica
+from kvraft.node.serving import COMMAND_OVERHEAD_BYTES, OnOutcome
 from kvraft.node.sharing import CALLER, CONNECTION, Share
 from kvraft.node.stages import STAGES, TRACES, of_write
 from kvraft.node.status import status_of
@@ -47,8 +50,6 @@ CROWD_HALF_LIFE_S = 0.2
 next requests in some buffer, so the largest number seen waiting lately tells its size best."""
 CHANGE_TIMEOUT_S = 10.0
 """How long the leader may take to change the members."""
-COMMAND_OVERHEAD_BYTES = 1_024
-"""What a command that waits costs beside its bytes, about."""
 
 
 @lru_cache(maxsize=1_000)
@@ -76,8 +77,12 @@ class Node:
         self.deliveries = replica.deliveries
         self.queue_waiters = replica.queue_waiters
         self.views = Views(lambda: replica.state.view())  # noqa: PLW0108 - the state is exchanged
-        self._wakeup: asyncio.Future[None] | None = None
-        self._awake = True
+        self._stopped: asyncio.Future[None] | None = None
+        """Exists while `own` runs, and is done when turns must end."""
+        self._is_turn_due = False
+        self._context = contextvars.Context()
+        """For turns, which act for no caller."""
+        self._collectors: dict[Callable[[], None], None] = {}
         self._timer: asyncio.TimerHandle | None = None
         """Stays when something else wakes the owner, and may come before anything is due: one for each sleep
         would cost more."""
@@ -92,7 +97,7 @@ class Node:
         """How many callers are about."""
         self._crowd_seen = 0.0
         self._is_gathering = False
-        self._waiting = Share(self.replica.settings.waiting_bytes_max)
+        self.pending_bytes = Share(self.replica.settings.waiting_bytes_max)
         """Of the bytes of commands that are not answered."""
 
     @staticmethod
@@ -101,10 +106,10 @@ class Node:
         return time.monotonic_ns() // 1_000_000
 
     def wake(self) -> None:
-        """Lets the owner take a turn: something was posted to the replica."""
-        self._awake = True
-        if self._wakeup is not None and not self._wakeup.done():
-            self._wakeup.set_result(None)
+        """Schedules a turn after the sockets that are ready now have been read."""
+        if not self._is_turn_due:
+            self._is_turn_due = True
+            self._loop.call_soon(self._turn, context=self._context)
 
     def fail(self, failure: BaseException) -> None:
         """Stops the node; `own` raises `failure`. Idempotent: the first failure counts."""
@@ -116,23 +121,16 @@ class Node:
         """Proposes a command and waits for its answer. Raises RequestError, which says whether it was
         applied; also where the command was applied and refused. A caller that stops waiting takes nothing
         back. `work`: about how much it is, if whoever calls knows (0: it is estimated)."""
-        if (caller := CALLER.get()).name or caller.rights_revision:
-            command += _signature(caller)
         done: asyncio.Future[Answer] = self._loop.create_future()
         connection, size_bytes = CONNECTION.get(), len(command) + COMMAND_OVERHEAD_BYTES
-        if not self._waiting.take(connection, size_bytes):
-            raise errors.overloaded(self._waiting.refusal(connection, "bytes of pending commands"))
-
-        began_s, accepted_ms = time.perf_counter(), self.now_ms()
+        if not self.pending_bytes.take(connection, size_bytes):
+            raise errors.overloaded(self.pending_bytes.refusal(connection, "bytes of pending commands"))
         stages: Mapping[str, int] = {}
 
-        def on_answer(answer: Answer | RequestError) -> None:
+        def on_outcome(answer: Answer | RequestError, its_stages: Mapping[str, int]) -> None:
             nonlocal stages
-            self._waiting.give_back(connection, size_bytes)
-            if isinstance(answer, Answer):
-                self.command_seconds.note(time.perf_counter() - began_s)
-                given_ms, committed_ms = self.replica.proposals.given_ms, self.replica.applying.committed_ms
-                stages = of_write(accepted_ms, given_ms, committed_ms, self.now_ms())
+            stages = its_stages
+            self.pending_bytes.give_back(connection, size_bytes)
             if done.done():
                 return
             if isinstance(answer, RequestError):
@@ -142,19 +140,53 @@ class Node:
             else:
                 done.set_result(answer)
 
-        self.replica.submit(
-            command,
-            grows_state=grows_state,
-            now_ms=accepted_ms,
-            on_answer=on_answer,
-            work=work,
-            traces=TRACES.get(),
+        caller, traces = CALLER.get(), TRACES.get()
+        self.propose(
+            command, caller=caller, grows_state=grows_state, work=work, traces=traces, on_outcome=on_outcome
         )
         self.gather()
         try:
             return await done
         finally:
             STAGES.set(stages)
+
+    def propose(
+        self,
+        command: bytes,
+        *,
+        caller: Caller,
+        grows_state: bool,
+        work: int,
+        traces: tuple[str, ...],
+        on_outcome: OnOutcome,
+    ) -> None:
+        if caller.name or caller.rights_revision:
+            command += _signature(caller)
+        began_s, accepted_ms = time.perf_counter(), self.now_ms()
+
+        def on_answer(answer: Answer | RequestError) -> None:
+            stages: Mapping[str, int] = {}
+            if isinstance(answer, Answer):
+                self.command_seconds.note(time.perf_counter() - began_s)
+                given_ms, committed_ms = self.replica.proposals.given_ms, self.replica.applying.committed_ms
+                stages = of_write(accepted_ms, given_ms, committed_ms, self.now_ms())
+            on_outcome(answer, stages)
+
+        self.replica.submit(
+            command,
+            grows_state=grows_state,
+            now_ms=accepted_ms,
+            on_answer=on_answer,
+            work=work,
+            traces=traces,
+        )
+
+    def when_fresh(self, on_fresh: OnFresh) -> None:
+        self.replica.read(now_ms=self.now_ms(), on_fresh=on_fresh)
+
+    def collect(self, submit: Callable[[], None], *, callers: int) -> None:
+        self._collectors[submit] = None
+        self.gather(callers)
 
     async def fresh(self) -> None:
         """Waits until the state may be read linearizably. Raises RequestError."""
@@ -303,34 +335,61 @@ class Node:
     async def own(self) -> None:
         """Gives the replica turns until it is cancelled. Raises what stops the node: a storage error, an
         unknown format, a broken invariant."""
-        while True:
-            if self._failure is not None:
-                raise self._failure
-            self._awake = False
-            began_s = time.perf_counter()
-            self.replica.turn(
-                self.now_ms(), time.time_ns() // 1_000_000, take_requests=not self._is_gathering
-            )
-            self.turn_seconds.note(time.perf_counter() - began_s)
-            if self.replica.has_work:
-                await asyncio.sleep(0)
-            elif not self._awake:
-                await self._sleep_until(self.replica.deadline_ms / 1000)
+        self._stopped = self._loop.create_future()
+        self.wake()
+        try:
+            await self._stopped
+        finally:
+            self._stopped = None
+            if self._timer is not None:
+                self._timer.cancel()
+        assert self._failure is not None
+        raise self._failure
 
-    def gather(self) -> None:
-        """Requests were posted to the replica, by a client or on behalf of another node's: a turn will
-        take them, together with those that come right after."""
-        if self._is_gathering:
+    def _turn(self) -> None:
+        """A callback, not a task: a wake-up through a future would cost each hop a loop iteration."""
+        self._is_turn_due = False
+        if self._stopped is None or self._stopped.done():
             return
-        self._count_crowd()
+        if self._failure is not None:
+            self._stopped.set_result(None)
+            return
+        replica, began_s = self.replica, time.perf_counter()
+        try:
+            if self._collectors and not self._is_gathering:
+                collectors, self._collectors = self._collectors, {}
+                for submit in collectors:
+                    submit()
+            replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=not self._is_gathering)
+        except Exception as error:  # noqa: BLE001 - `own` raises it
+            self.fail(error)
+            return
+        self.turn_seconds.note(time.perf_counter() - began_s)
+        if replica.has_work:
+            self.wake()
+        elif (deadline_s := replica.deadline_ms / 1000) < self._timer_s:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._loop.call_at(deadline_s, self._on_timer, context=self._context)
+            self._timer_s = deadline_s
+
+    def gather(self, callers: int = 0) -> None:
+        """Requests were posted to the replica, by a client or on behalf of another node's: a turn will
+        take them, together with those that come right after. `callers` wait outside the replica."""
+        if self._is_gathering:
+            if callers > self._crowd:
+                self._crowd, self._crowd_seen = callers, self._loop.time()
+            return
+        self._count_crowd(callers)
         if self._crowd <= LONE_CALLERS:
             self.wake()
         else:
             self._is_gathering = True
-            self._loop.call_later(min(GATHER_S_MAX, self._crowd * GATHER_S_PER_CALLER), self._end_gathering)
+            delay_s = min(GATHER_S_MAX, self._crowd * GATHER_S_PER_CALLER)
+            self._loop.call_later(delay_s, self._end_gathering, context=self._context)
 
-    def _count_crowd(self) -> None:
-        waiting = self.replica.proposals.in_flight + self.replica.reads.in_flight
+    def _count_crowd(self, callers: int = 0) -> None:
+        waiting = max(callers, self.replica.proposals.in_flight + self.replica.reads.in_flight)
         now = self._loop.time()
         forgotten = 0.5 ** ((now - self._crowd_seen) / CROWD_HALF_LIFE_S)
         self._crowd, self._crowd_seen = max(waiting, self._crowd * forgotten), now
@@ -339,17 +398,6 @@ class Node:
         self._count_crowd()
         self._is_gathering = False
         self.wake()
-
-    async def _sleep_until(self, deadline: float) -> None:
-        if deadline < self._timer_s:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer, self._timer_s = self._loop.call_at(deadline, self._on_timer), deadline
-        self._wakeup = self._loop.create_future()
-        try:
-            await self._wakeup
-        finally:
-            self._wakeup = None
 
     def _on_timer(self) -> None:
         self._timer, self._timer_s = None, inf

@@ -7,21 +7,31 @@ reads a view.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from kvraft.api.errors import RequestError
+from kvraft.machine.caller import Caller
 from kvraft.machine.results import Answer
 from kvraft.metrics.histogram import Histogram
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
+from kvraft.node.reads import OnFresh
+from kvraft.node.sharing import Share
 from kvraft.node.views import Views
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1 import cluster_pb2
+
+COMMAND_OVERHEAD_BYTES = 1_024
+"""What a command that waits costs beside its bytes, about."""
+
+OnOutcome = Callable[[Answer | RequestError, Mapping[str, int]], None]
+"""Receives the outcome of a command and its latency by stage (`kvraft.node.stages`). Must not raise."""
 
 
 class Serving(Protocol):
@@ -38,11 +48,40 @@ class Serving(Protocol):
     """Moments of the state, for calls that read for long."""
     command_seconds: Histogram
     """What commands took until they were applied."""
+    pending_bytes: Share
+    """Commands that are not answered, by connection. `write` takes from it; callers of `propose` must."""
 
     async def write(self, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
         """Proposes a command and waits for its answer. Raises RequestError, which says whether it was
         applied; also where the command was applied and refused. A caller that stops waiting takes nothing
         back. `work`: about how much it is, if whoever calls knows (0: it is estimated)."""
+        ...
+
+    def propose(
+        self,
+        command: bytes,
+        *,
+        caller: Caller,
+        grows_state: bool,
+        work: int,
+        traces: tuple[str, ...],
+        on_outcome: OnOutcome,
+    ) -> None:
+        """Like `write`, with a callback that runs once, possibly at once. For `collect` callbacks."""
+        ...
+
+    def when_fresh(self, on_fresh: OnFresh) -> None:
+        """Like `fresh`, with a callback that reads the state before it returns. For `collect` callbacks."""
+        ...
+
+    def collect(self, submit: Callable[[], None], *, callers: int) -> None:
+        """Calls `submit` once, just before the next turn that takes requests. `callers` is the number of
+        calls in flight behind it, which determines how long the node waits for more."""
+        ...
+
+    @staticmethod
+    def now_ms() -> int:
+        """Returns the milliseconds of the monotonic clock."""
         ...
 
     async def fresh(self) -> None:

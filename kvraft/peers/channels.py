@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 import grpc.aio
 
 from kvraft.tls.credentials import CallerCredentials
+from kvraft.transport.limits import Limits
 from kvraft.wire.servers import KEEPALIVE, ChannelOptions
+from kvraft.wire.transports import TransportSetting, select
 
 MESSAGE_BYTES_MAX = 16 << 20
 """Of one message between nodes: an AppendEntries of one entry as large as a request may be, with room."""
 CONNECTIONS_MAX = 128
 """At the peer port: two for each peer, and room for those whose other end is gone."""
+LIMITS = Limits(message_bytes_max=MESSAGE_BYTES_MAX, connections_max=CONNECTIONS_MAX, window_bytes=8 << 20)
+"""The window keeps replication streaming across links with a long round-trip time."""
 
 # A name that gRPC does not know is passed over in silence: a test looks for each of these in the library.
 OPTIONS: ChannelOptions = [
@@ -29,9 +35,16 @@ OPTIONS: ChannelOptions = [
 ]
 
 
-def channel(address: str, credentials: CallerCredentials | None) -> grpc.aio.Channel:
+def channel(
+    address: str, credentials: CallerCredentials | None, transport: TransportSetting = "auto"
+) -> grpc.aio.Channel:
     """Returns a channel to a peer, with a connection of its own: identical channels would share one, and a
     snapshot would delay heartbeats. Without credentials it is plaintext."""
+    if select(transport) == "nghttp2":
+        from kvraft.transport.channel import Channel
+
+        pem = None if credentials is None else credentials.watched.pem
+        return cast(grpc.aio.Channel, Channel(address, pem, LIMITS))
     if credentials is None:
         return grpc.aio.insecure_channel(address, options=OPTIONS)
     return grpc.aio.secure_channel(address, credentials.current, options=OPTIONS)

@@ -22,6 +22,7 @@ from kvraft.peers import channels, convert
 from kvraft.peers.port import PeerPort
 from kvraft.storage.errors import DataDirectoryError
 from kvraft.tls.credentials import CallerCredentials
+from kvraft.wire.transports import TransportSetting
 
 logger = structlog.get_logger(__name__)
 
@@ -42,6 +43,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         node_id: int,
         peer_addresses: Mapping[int, str],
         credentials: CallerCredentials | None,
+        transport: TransportSetting = "auto",
     ) -> None:
         """`cluster_id` is that of a cluster that begins, `peer_addresses` those of its members by id. Without
         credentials links are plaintext."""
@@ -49,6 +51,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         self._cluster_name = cluster_name
         self._node_id = node_id
         self._credentials = credentials
+        self._transport = transport
         self._others = {peer: address for peer, address in peer_addresses.items() if peer != node_id}
 
     async def meet(self, port: PeerPort) -> int | None:
@@ -83,7 +86,9 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         async with contextlib.AsyncExitStack() as stack:
             yield {
                 peer: raft_pb2_grpc.RaftServiceStub(
-                    await stack.enter_async_context(channels.channel(address, self._credentials))
+                    await stack.enter_async_context(
+                        channels.channel(address, self._credentials, self._transport)
+                    )
                 )
                 for peer, address in self._others.items()
             }

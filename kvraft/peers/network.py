@@ -42,6 +42,7 @@ from kvraft.raft.ready import Role, RoleChange, SendSnapshot
 from kvraft.raft.types import Index, NodeId, Term
 from kvraft.storage.interfaces import Identity, StateView
 from kvraft.tls.credentials import CallerCredentials
+from kvraft.wire.transports import TransportSetting
 
 logger = structlog.get_logger(__name__)
 
@@ -61,8 +62,8 @@ class _Link:
     def __init__(self, network: PeerNetwork, peer: NodeId, address: str) -> None:
         self.peer = peer
         self.address = address
-        self.channel = channel(address, network.credentials)
-        self.snapshot_channel = channel(address, network.credentials)
+        self.channel = channel(address, network.credentials, network.transport)
+        self.snapshot_channel = channel(address, network.credentials, network.transport)
         self.stub: Any = raft_pb2_grpc.RaftServiceStub(self.channel)
         self.append: AppendStream = OutboundStream(
             name=f"append to node {peer}",
@@ -114,10 +115,12 @@ class PeerNetwork:
         address_book: AddressBook,
         vote_timeout_ms: int,
         credentials: CallerCredentials | None = None,
+        transport: TransportSetting = "auto",
     ) -> None:
         """Without `credentials` the links to peers are plaintext."""
         self.identity = identity
         self.credentials = credentials
+        self.transport = transport
         self.node_id = NodeId(identity.node_id)
         self._address_book = address_book
         self._members = Configuration()

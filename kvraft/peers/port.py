@@ -11,18 +11,19 @@ from kvraft.internal.v1 import raft_pb2_grpc
 from kvraft.peers import channels
 from kvraft.tls.credentials import PortCredentials
 from kvraft.wire import servers
+from kvraft.wire.transports import TransportSetting
 
 
 class PeerPort:
     """Closed until there is something to serve."""
 
-    def __init__(self, address: str, credentials: PortCredentials | None) -> None:
+    def __init__(
+        self, address: str, credentials: PortCredentials | None, transport: TransportSetting = "auto"
+    ) -> None:
         """Without credentials links are plaintext."""
         self._address = address
         self._credentials = credentials
-        self._server = servers.server(
-            message_bytes_max=channels.MESSAGE_BYTES_MAX, connections_max=channels.CONNECTIONS_MAX
-        )
+        self._server = servers.server(channels.LIMITS, transport)
         self._service = _Service()
         self.migration = _Service()
         """The registration target for `MigrationService`, which is served alongside the Raft service."""

@@ -22,7 +22,7 @@ from kvraft.node.offers import SnapshotRefusedError, check_offer
 from kvraft.peers import convert, snapshots
 from kvraft.peers.convert import PeerProtocolError
 from kvraft.peers.network import PeerNetwork
-from kvraft.peers.streams import ACCEPTED, REMOVED, InboundStreams
+from kvraft.peers.streams import ACCEPTED, REMOVED, InboundStreams, read_each
 from kvraft.raft import messages
 from kvraft.raft.events import Unreachable
 from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
@@ -222,10 +222,8 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         stream has its place before the headers tell the peer that it was accepted, so that streams which
         carry something follow each other here as they do there."""
 
-        async def read() -> None:
-            async for frame in frames:
-                if stream.is_closed:
-                    break
+        def receive(frame: T) -> None:
+            if not stream.is_closed:
                 on_frame(frame)
 
         with streams.open(sender) as stream:
@@ -233,7 +231,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             reader: asyncio.Task[None] | None = None
             try:
                 await context.send_initial_metadata((ACCEPTED,))
-                reader = asyncio.create_task(read())
+                reader = asyncio.create_task(read_each(frames, receive))
                 await asyncio.wait((reader, writer), return_when=asyncio.FIRST_COMPLETED)
                 if reader.done():
                     reader.result()

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Generic, TypeVar
 
@@ -16,6 +16,7 @@ import structlog
 
 from kvraft.peers.convert import PeerProtocolError
 from kvraft.raft.types import NodeId
+from kvraft.transport.interfaces import DirectStream
 
 logger = structlog.get_logger(__name__)
 
@@ -37,22 +38,39 @@ Request = TypeVar("Request")
 Response = TypeVar("Response")
 
 
+async def read_each(frames: AsyncIterable[Response], on_frame: Callable[[Response], None]) -> None:
+    """Passes on every frame; straight from the socket if the transport can."""
+    if isinstance(frames, DirectStream):
+        await frames.read_each(on_frame)
+    else:
+        async for frame in frames:
+            on_frame(frame)
+
+
 class FrameQueue(Generic[Request]):
     """Frames on their way out, for one reader."""
 
-    __slots__ = ("_closed", "_frames", "_ready")
+    __slots__ = ("_closed", "_direct", "_frames", "_ready")
 
     def __init__(self) -> None:
         self._frames: deque[Request] = deque()
         self._ready = asyncio.Event()
         self._closed = False
+        self._direct: DirectStream | None = None
+
+    def bypass(self, call: object) -> None:
+        """Writes frames straight to `call` from now on, if it can take them and none are queued. The reader
+        must pass each frame to the same call without waiting first, or they would be reordered."""
+        if isinstance(call, DirectStream):
+            self._direct = call
 
     def put(self, frame: Request) -> bool:
         """Queues a frame. Returns False if the queue is full or closed, and the frame was not taken."""
         if self._closed or len(self._frames) >= FRAMES_MAX:
             return False
-        self._frames.append(frame)
-        self._ready.set()
+        if self._frames or self._direct is None or not self._direct.try_write(frame):
+            self._frames.append(frame)
+            self._ready.set()
         return True
 
     @property
@@ -165,8 +183,8 @@ class OutboundStream(Generic[Request, Response]):
             if ACCEPTED in tuple(await call.initial_metadata()):
                 self.is_connected, opened_at_s = True, clock()
                 self._log.opened()
-            async for response in call:
-                self._on_response(response)
+                queue.bypass(call)
+            await read_each(call, self._on_response)
             self._log.closed(clock(), "OK", "closed by the peer")
         except grpc.aio.AioRpcError as error:
             self._log.closed(clock(), error.code().name, error.details())
@@ -205,6 +223,7 @@ class InboundStream(Generic[Response]):
 
     async def write_to(self, context: grpc.aio.ServicerContext[Any, Response]) -> None:
         """Writes answers until the stream is closed."""
+        self._queue.bypass(context)
         async for frame in self._queue:
             await context.write(frame)
 

@@ -23,6 +23,9 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     writes                   requests that map to one log command
     *_service                handlers for reads, streams and batches
     batch_call               independent unary calls sent in one request
+    unary_batches            unary calls that the node batches across connections
+    call_group               their limits, metrics and errors
+    batched_reads, batched_writes   their execution
     continuation             batches that need more than one log entry
     rules                    validation shared by all services
     *_requests               request validation and conversion to commands

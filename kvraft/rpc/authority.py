@@ -37,14 +37,14 @@ from kvraft.rpc.callers import (
     Refused,
 )
 from kvraft.rpc.calls import Call
-from kvraft.rpc.context import UnaryContext
+from kvraft.rpc.context import CallerContext
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwks_refresh import JwksRefresher
 from kvraft.rpc.rights import Rights
 from kvraft.rpc.token_clock import expiry_time_ms
+from kvraft.transport.listeners import LOCAL
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.pace import Pace
-from kvraft.wire.servers import LOCAL
 
 if TYPE_CHECKING:
     from kvraft.rpc.jwt_cache import JwtCache
@@ -98,6 +98,26 @@ class Authority:
             call.judgement = await self._authenticate(call.credentials)
             if isinstance(call.judgement, Refused):
                 return
+        self._begin(call)
+
+    def judge_now(self, call: Call) -> bool:
+        """Authenticates a new call without waiting. Returns False if `judge` must decide, or refuse."""
+        if not self.is_current:
+            return False
+        self._refresh()
+        if self.is_enabled:
+            assert call.context is not None
+            call.credentials = credentials_of(call.context)
+            if self._is_throttled(call.credentials):
+                return False
+            call.judgement = self._rights_of(call.credentials)
+            if isinstance(call.judgement, Refused):
+                return False
+        self._begin(call)
+        return True
+
+    def _begin(self, call: Call) -> None:
+        if call.credentials is not None and call.judgement is not None:
             call.is_end_user = call.credentials.is_signed
             self._note_latest(call, call.credentials, call.judgement.caller.name)
         call.recheck = self._recheck
@@ -110,12 +130,15 @@ class Authority:
         elif self._node.feature_level >= features.DURABLE_REVOCATION:
             call.caller = self._anonymous
 
-    async def _authenticate(self, credentials: Credentials) -> Judgement:
+    def _is_throttled(self, credentials: Credentials) -> bool:
         """Failures are counted per token, because behind a gateway all users share a host and connection."""
         if self._failures_s != (now_s := int(time.monotonic())):
             self._failures_s = now_s
             self._failures.clear()
-        if self._failures and self._failures[hash(credentials.token)] >= FAILURES_MAX:
+        return bool(self._failures) and self._failures[hash(credentials.token)] >= FAILURES_MAX
+
+    async def _authenticate(self, credentials: Credentials) -> Judgement:
+        if self._is_throttled(credentials):
             return _THROTTLED
         judgement = self._rights_of(credentials)
         if isinstance(judgement, Refused) and judgement.may_be_new:
@@ -283,7 +306,7 @@ class Authority:
         return pace
 
 
-def credentials_of(context: UnaryContext) -> Credentials:
+def credentials_of(context: CallerContext) -> Credentials:
     """Returns what a caller shows: a token if there is one, else a certificate."""
     if (header := _metadata(context, _HEADER)) is not None:
         token = token_in(header)
@@ -297,7 +320,7 @@ def credentials_of(context: UnaryContext) -> Credentials:
     return Credentials(certificate=names[0] if names else "")
 
 
-def _metadata(context: UnaryContext, wanted: str) -> str | None:
+def _metadata(context: CallerContext, wanted: str) -> str | None:
     for name, value in context.invocation_metadata() or ():
         if name == wanted and isinstance(value, str):
             return value

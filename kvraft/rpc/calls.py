@@ -23,7 +23,7 @@ from kvraft.machine.caller import NOBODY
 from kvraft.node.sharing import CALLER, CONNECTION, Share
 from kvraft.rpc import connections
 from kvraft.rpc.callers import Credentials, Judgement, LatestCredentials, Refused
-from kvraft.rpc.context import UnaryContext
+from kvraft.rpc.context import CallerContext
 from kvraft.rpc.meters import Meters
 from kvraft.storage.interfaces import StateReader
 
@@ -86,7 +86,7 @@ class Calls:
         ascending."""
         self._timer: asyncio.TimerHandle | None = None
 
-    def enter(self, context: UnaryContext) -> Call:
+    def enter(self, context: CallerContext) -> Call:
         """Counts a call that begins, until its task ends, which gRPC has made for it and which sends the
         answer. Raises RequestError (OVERLOADED)."""
         connection = context.peer()
@@ -104,6 +104,11 @@ class Calls:
         CONNECTION.set(connection)
         CALL.set(call)
         return call
+
+    def enter_many(self, connection: str, count: int) -> bool:
+        """Counts calls without tasks, if all are within the limits. Each is given back to `under_way`."""
+        is_full = connection in self.full or not self.answer_bytes.has_room(connection)
+        return not is_full and self.under_way.take(connection, count)
 
     def waits(self, call: Call) -> None:
         """Notes that something is held for `call`, which held nothing."""
@@ -171,7 +176,7 @@ class Call:
         """What the caller may do; None: nobody is asked."""
         self.ended_by: RequestError | None = None
         """What its caller is told, if this node ended it."""
-        self.context: UnaryContext | None = None
+        self.context: CallerContext | None = None
         self.caller = NOBODY
         self.is_end_user = False
         self.is_stream = False

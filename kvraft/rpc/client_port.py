@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
@@ -22,6 +21,7 @@ from kvraft.rpc.lease_service import LeaseServicer
 from kvraft.rpc.pipeline_service import PipelineServicer
 from kvraft.rpc.registry import client_services, handlers
 from kvraft.rpc.sending import READER_TIMEOUT_S
+from kvraft.rpc.unary_batches import UnaryBatches
 from kvraft.rpc.users.admin_service import AdminServicer
 from kvraft.rpc.users.contact_service import ContactServicer
 from kvraft.rpc.users.group_service import GroupServicer
@@ -29,6 +29,8 @@ from kvraft.rpc.users.message_service import MessageServicer
 from kvraft.rpc.users.prekey_service import PrekeyServicer
 from kvraft.rpc.users.session_service import SessionServicer
 from kvraft.rpc.writes import Writes
+from kvraft.transport.interfaces import BatchingServer
+from kvraft.wire.servers import Server
 
 
 class ClientPort:
@@ -36,7 +38,7 @@ class ClientPort:
 
     def __init__(
         self,
-        server: grpc.aio.Server,
+        server: Server,
         *,
         node: Serving,
         headers: ResponseHeaders,
@@ -76,10 +78,12 @@ class ClientPort:
             ),
             "ClusterService": cluster,
         }
+        batches = UnaryBatches(node, headers, self.gate.calls, self.authority)
         for service in client_services():
-            self.gate.add_registered_method_handlers(
-                service.full_name, handlers(service, rooms.get(service.name), writes)
-            )
+            room = rooms.get(service.name)
+            self.gate.add_registered_method_handlers(service.full_name, handlers(service, room, writes))
+            if isinstance(server, BatchingServer):
+                server.add_unary_handlers(batches.handlers(service, room))
         self.service_names = tuple(self.gate.names)
         """kvraft's own, by full name."""
         self._health = health_aio.HealthServicer()

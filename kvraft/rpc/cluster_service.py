@@ -46,12 +46,16 @@ class ClusterServicer:
         *,
         address_book: AddressBook,
         serve_flags: Sequence[str] = (),
+        transport: str = "",
+        is_compiled: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         self._node = node
         self._headers = headers
         self._log = log
         self._serve_flags = serve_flags
+        self._transport = transport
+        self._is_compiled = is_compiled
         self._address_book = address_book
         self._reader_timeout_s = reader_timeout_s
         self._started_s = time.monotonic()
@@ -64,6 +68,7 @@ class ClusterServicer:
             response.load.CopyFrom(_load(self._node, CALL.get().meters))
         response.header.CopyFrom(self._headers.at(self._node.revision))
         response.version = __version__
+        response.transport, response.compiled = self._transport, self._is_compiled
         response.cluster_name = self._log.identity.cluster_name
         response.log_bytes = self._log.size_bytes
         response.uptime_ms = int(1000 * (time.monotonic() - self._started_s))

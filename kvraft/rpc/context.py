@@ -1,4 +1,4 @@
-"""The interface that handlers need from the server of a call. `grpc.aio.ServicerContext` implements it."""
+"""The interface that handlers need from the server of a call. Both transports implement it."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NoReturn, Protocol
 
 
-class UnaryContext(Protocol):
-    """A call with one request and one response, sent directly or inside a BatchCall."""
+class CallerContext(Protocol):
+    """The origin of a call."""
 
     def peer(self) -> str:
         """Returns the remote address of the connection."""
@@ -20,6 +20,10 @@ class UnaryContext(Protocol):
     def invocation_metadata(self) -> Iterable[tuple[str, str | bytes]] | None:
         """Returns the request headers."""
         ...
+
+
+class UnaryContext(CallerContext, Protocol):
+    """A call with one request and one response, sent directly or inside a BatchCall."""
 
     async def read(self) -> object:
         """Returns the next request, or an end-of-stream marker."""

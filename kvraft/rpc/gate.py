@@ -33,12 +33,13 @@ from kvraft.api.reasons import UNREAD, Reason
 from kvraft.node import levels
 from kvraft.rpc.callers import Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
-from kvraft.rpc.context import Context, UnaryContext
+from kvraft.rpc.context import CallerContext, Context, UnaryContext
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.redaction import redact, visible_error
 from kvraft.storage.errors import StorageError
 from kvraft.v1 import kv_pb2, message_pb2, operation_pb2, pipeline_pb2
+from kvraft.wire.servers import Server
 from kvraft.wire.status import to_status
 
 Decode = Callable[[bytes], Any]
@@ -146,7 +147,7 @@ class Gate(grpc.GenericRpcHandler):
 
     def __init__(
         self,
-        server: grpc.aio.Server,
+        server: Server,
         *,
         shut: Callable[[], RequestError | None] = lambda: None,
         level: Callable[[], int] = lambda: levels.OWN.level_max,
@@ -254,7 +255,7 @@ class Gate(grpc.GenericRpcHandler):
                 redact(response, context)
             answer = encode(response)
             if len(answer) > CARRIED_ANSWER_BYTES and not call.hold(_charge(answer, context)):
-                raise _not_kept(call, reads_only=not operation.changes_state)
+                raise not_kept(call, reads_only=not operation.changes_state)
             return answer
 
         return self._answering_errors(operation.name, serve, is_timed=True)
@@ -312,7 +313,7 @@ class Gate(grpc.GenericRpcHandler):
         meter = self.calls.meters.calls[name]
 
         async def letting_go(requests: Any, context: Context) -> Any:
-            running = meter.begin(partial(_parents_in, context) if is_timed else None)
+            running = meter.begin(partial(parents_in, context) if is_timed else None)
             outcome = GIVEN_UP
             try:
                 try:
@@ -380,7 +381,7 @@ def _unread(refusal: RequestError) -> RequestError:
     return RequestError(refusal.reason, str(refusal), field=refusal.field, metadata=metadata)
 
 
-def _parents_in(context: Context) -> list[str]:
+def parents_in(context: CallerContext) -> list[str]:
     """Returns the trace that a call says it belongs to."""
     return [str(value) for name, value in context.invocation_metadata() or () if name == "traceparent"]
 
@@ -432,5 +433,6 @@ def _bytes_or(encode: Encode | None) -> Encode:
     return lambda response: response if isinstance(response, bytes) else encode(response)
 
 
-def _not_kept(call: Call, *, reads_only: bool) -> RequestError:
+def not_kept(call: Call, *, reads_only: bool) -> RequestError:
+    """Returns the error for a response that its connection has no room for."""
     return errors.overloaded(call.refusal()) if reads_only else errors.answer_not_kept(call.refusal())

@@ -69,21 +69,21 @@ class CallMeter:
         self.seconds = Histogram(REQUEST_SECONDS)
         """Of those with one answer; a stream takes as long as it is wanted."""
 
-    def begin(self, parents: Callable[[], Iterable[str]] | None) -> Running:
+    def begin(self, parents: Callable[[], Iterable[str]] | None, count: int = 1) -> Running:
         """Counts a call that begins. Returns what `end` wants to know. `parents`: the traces it belongs to;
         None: it takes as long as it is wanted, so that its time says nothing."""
-        self.under_way += 1
+        self.under_way += count
         tracer = self._meters.tracer
         traced = None if tracer is None or parents is None else tracer.begin(self._method, parents())
         return Running(None if parents is None else time.perf_counter(), traced)
 
-    def end(self, outcome: str, running: Running) -> None:
+    def end(self, outcome: str, running: Running, count: int = 1) -> None:
         """Counts its end. Called by the task that has served it."""
-        self.under_way -= 1
-        self.ended[outcome] += 1
+        self.under_way -= count
+        self.ended[outcome] += count
         if running.began_s is not None:
             took_s = time.perf_counter() - running.began_s - _IDLE_S.get()
-            self.seconds.note(took_s)
+            self.seconds.note(took_s, count)
             if took_s >= self._meters.slow_s:
                 self._log_slow(outcome, took_s)
         if running.traced is not None:

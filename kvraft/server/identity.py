@@ -29,6 +29,7 @@ async def new_identity(config: ServerConfig, tls: NodeTls, peer_port: PeerPort) 
             node_id=config.node_id,
             peer_addresses={node_id: each.peer_address for node_id, each in config.initial_members.items()},
             credentials=tls.to_peers,
+            transport=config.transport,
         )
         joined = await founder.meet(peer_port)
     return Identity(

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import structlog
 
-from kvraft.api import limits
+from kvraft import compiled
 from kvraft.api.addresses import AddressError, MemberAddresses
 from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
 from kvraft.config.values import ConfigError
@@ -45,14 +45,14 @@ from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.server.identity import create_log, new_identity, open_log
 from kvraft.server.ops.readiness import ServingStatus
-from kvraft.server.preflight import check_addresses, is_new, within_limits
+from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
 from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
 from kvraft.storage.interfaces import StateStore
 from kvraft.storage.state import FIRST_GENERATION, open_state, receive_state
 from kvraft.v1 import cluster_pb2
-from kvraft.wire import servers
+from kvraft.wire import servers, transports
 
 if TYPE_CHECKING:
     from kvraft.server.ops.endpoint import OpsEndpoint
@@ -83,6 +83,7 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
     signals.on_stop(lambda: loop.call_soon_threadsafe(stop_requested.set))
     leave_no_core()
     config = within_limits(config)
+    log_build(config)
     try:
         with contextlib.ExitStack() as stack:
             ops = None
@@ -139,7 +140,7 @@ async def _serve(
     supervisor: Supervisor,
 ) -> int:
     tls = NodeTls(config)
-    peer_port = PeerPort(config.peer_address, tls.peer_port)
+    peer_port = PeerPort(config.peer_address, tls.peer_port, config.transport)
     try:
         if not directory.is_initialised:
             identity = await _unless(stop_requested, new_identity(config, tls, peer_port))
@@ -222,6 +223,7 @@ class _Server:
             address_book=self._address_book,
             vote_timeout_ms=config.election_timeout_ms,
             credentials=self._tls.to_peers,
+            transport=config.transport,
         )
         self._disk = ThreadedDisk(
             log=self._log,
@@ -237,9 +239,7 @@ class _Server:
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
         self._disk.start(self._node)
         self._network.start(self._node)
-        self._client_server = servers.server(
-            message_bytes_max=limits.CLIENT_MESSAGE_BYTES_MAX, connections_max=config.client_connections_max
-        )
+        self._client_server = servers.server(client_limits(config), config.transport)
         self._client_port = self._make_client_port()
         self._apply(config)
         if directory.agreement_file.exists():
@@ -293,6 +293,8 @@ class _Server:
             self._log,
             address_book=self._address_book,
             serve_flags=self._config.transport_flags,
+            transport=transports.select(self._config.transport),
+            is_compiled=compiled.in_use(),
         )
         return ClientPort(
             self._client_server,

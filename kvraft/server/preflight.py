@@ -7,9 +7,13 @@ from dataclasses import replace
 
 import structlog
 
+from kvraft import compiled
 from kvraft.api.addresses import check_address, check_socket
+from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.config.settings import ServerConfig
 from kvraft.process.descriptors import client_connections, raise_limit
+from kvraft.transport.limits import Limits
+from kvraft.wire import transports
 
 logger = structlog.get_logger(__name__)
 
@@ -26,6 +30,20 @@ def within_limits(config: ServerConfig) -> ServerConfig:
             client_connections_max=connections_max,
         )
     return replace(config, client_connections_max=connections_max)
+
+
+def client_limits(config: ServerConfig) -> Limits:
+    """Returns the limits of the client port."""
+    return Limits(message_bytes_max=CLIENT_MESSAGE_BYTES_MAX, connections_max=config.client_connections_max)
+
+
+def log_build(config: ServerConfig) -> None:
+    """Logs the transport and whether the compiled modules are in use, which determine the throughput."""
+    transport = transports.select(config.transport)
+    if transport == "grpcio" and config.transport == "auto":
+        cause = transports.why_unavailable()
+        logger.warning("the nghttp2 transport is unavailable; using the slower grpcio", cause=cause)
+    logger.info("starting", transport=transport, compiled=compiled.in_use())
 
 
 def is_new(config: ServerConfig) -> bool:

@@ -228,7 +228,7 @@ class Load(_message.Message):
     def __init__(self, operations: _Optional[int] = ..., calls_open: _Optional[int] = ..., command_counts: _Optional[_Iterable[int]] = ..., command_seconds_max: _Optional[_Iterable[float]] = ..., receivers: _Optional[int] = ..., watches: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load")
+    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load", "transport", "compiled")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -252,6 +252,8 @@ class StatusResponse(_message.Message):
     HISTORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_BYTES_FIELD_NUMBER: _ClassVar[int]
     LOAD_FIELD_NUMBER: _ClassVar[int]
+    TRANSPORT_FIELD_NUMBER: _ClassVar[int]
+    COMPILED_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     version: str
     cluster_name: str
@@ -275,7 +277,9 @@ class StatusResponse(_message.Message):
     history_bytes: int
     compacted_bytes: int
     load: Load
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ...) -> None: ...
+    transport: str
+    compiled: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., transport: _Optional[str] = ..., compiled: _Optional[bool] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "client_address", "peer_address", "learner", "match_index", "active", "standby", "labels", "incarnation", "version", "feature_level_min", "feature_level_max")

@@ -1,6 +1,7 @@
 """Code shared by the gRPC servers: a node's client and peer ports, the gateway and the etcd proxy.
 
-servers   server options, listeners and method handlers
-status    conversion of errors to gRPC statuses
-pace      per-caller rate limiting
+servers      server options, listeners and method handlers
+transports   the choice between libnghttp2 and grpcio
+status       conversion of errors to gRPC statuses
+pace         per-caller rate limiting
 """

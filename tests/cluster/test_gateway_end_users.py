@@ -16,7 +16,7 @@ from websockets.sync.client import ClientConnection, connect
 
 from kvraft.client import SyncClient
 from kvraft.process import descriptors
-from kvraft.wire.servers import CONNECTION_STREAMS_MAX
+from kvraft.transport.limits import STREAMS_MAX
 from tests.cluster.fronts import EVENTS, Front, front
 from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags, until
 
@@ -247,7 +247,7 @@ def test_enabling_auth_applies_to_open_streams_at_once(site: Site) -> None:
 def test_more_tokens_than_one_connection_has_streams(site: Site) -> None:
     descriptors.raise_limit()
     with ExitStack() as stack:
-        users = [f"idle{number}" for number in range(CONNECTION_STREAMS_MAX + 76)]
+        users = [f"idle{number}" for number in range(STREAMS_MAX + 76)]
         streams = [stack.enter_context(site.stream(inbox(user), bearer(site.login(user)))) for user in users]
         for user, stream in zip(users[::-100], streams[::-100], strict=True):
             site.send(user)

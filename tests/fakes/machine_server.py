@@ -7,9 +7,8 @@ import asyncio
 import threading
 from typing import Literal
 
-import grpc.aio
-
 from tests.fakes.client_port import client_port
+from tests.fakes.servers import new_server
 from tests.unit.rpc.fake_node import FakeNode
 
 
@@ -34,7 +33,7 @@ class MachineServer:
         return False
 
     async def _serve(self) -> None:
-        self._server = grpc.aio.server()
+        self._server = new_server()
         client_port(self._server, FakeNode())
         self.endpoint = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
         await self._server.start()

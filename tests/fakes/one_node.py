@@ -13,6 +13,7 @@ from kvraft.api.addresses import MemberAddresses
 from kvraft.internal.v1 import command_pb2
 from tests.fakes.client_port import client_port
 from tests.fakes.fronted import node_address, reached_at
+from tests.fakes.servers import new_server
 from tests.unit.rpc.fake_node import FakeNode
 
 
@@ -32,7 +33,7 @@ class OneNode:
 
     async def serve(self, address: str | None = None) -> None:
         """At one more address, or again at one of them."""
-        server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
+        server = new_server()
         client_port(server, self.node, members=self.members)
         if address is None:
             address = "127.0.0.1:0" if self.servers else node_address()

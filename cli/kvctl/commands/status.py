@@ -33,6 +33,7 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "VERSION": answered(lambda each: each.version),
     "LEVEL": answered(lambda each: each.feature_level),
     "ALARMS": answered(lambda each: len(each.alarms) or "none"),
+    "TRANSPORT": answered(lambda each: each.transport),
 }
 
 

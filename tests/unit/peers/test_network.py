@@ -121,7 +121,7 @@ def test_of_two_renewals_while_a_peer_is_down_the_later_one_counts(monkeypatch: 
     monkeypatch.setattr(peer_network, "RECONNECT_TIMEOUT_S", 0.05)
     made_with: dict[object, object] = {}
 
-    def channel(address: str, credentials: Any) -> grpc.aio.Channel:
+    def channel(address: str, credentials: Any, _transport: str) -> grpc.aio.Channel:
         made = grpc.aio.insecure_channel(address)
         made_with[made] = credentials.current
         return made

@@ -26,6 +26,7 @@ from kvraft.v1 import (
 )
 from tests.fakes.client_port import IDENTITY, client_port
 from tests.fakes.fronted import node_address, reached_at
+from tests.fakes.servers import TRANSPORTS, new_server
 from tests.unit.rpc.fake_node import FakeNode
 from tests.unit.rpc.whole_port import port, runner
 
@@ -103,17 +104,17 @@ class Service:
         return self.runner.run(call())
 
 
-@pytest.fixture
-def service() -> Iterator[Service]:
+@pytest.fixture(params=TRANSPORTS)
+def service(request: pytest.FixtureRequest) -> Iterator[Service]:
     with asyncio.Runner() as runner:
         node = FakeNode()
-        server, channel, gate, address = runner.run(_serve(node))
+        server, channel, gate, address = runner.run(_serve(node, request.param))
         yield Service(runner, node, channel, gate, address)
         runner.run(_stop(server, channel))
 
 
-async def _serve(node: FakeNode) -> tuple[grpc.aio.Server, grpc.aio.Channel, Gate, str]:
-    server = grpc.aio.server(options=OPTIONS)
+async def _serve(node: FakeNode, transport: str) -> tuple[grpc.aio.Server, grpc.aio.Channel, Gate, str]:
+    server = new_server(transport)
     gate = client_port(server, node, log=_Log(), reader_timeout_s=READER_TIMEOUT_S).gate
     port = server.add_insecure_port(node_address())
     await server.start()

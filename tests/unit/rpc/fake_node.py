@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, cast
 
@@ -27,6 +27,7 @@ from kvraft.node.ports import Peers
 from kvraft.node.proposals import OnAnswer
 from kvraft.node.refusals import request_error
 from kvraft.node.settings import NodeSettings
+from kvraft.node.sharing import CALLER, Share
 from kvraft.node.status import member_of
 from kvraft.node.views import Views
 from kvraft.node.watches.watching import WatchHub
@@ -34,6 +35,7 @@ from kvraft.raft.configuration import Build, Configuration, Member
 from kvraft.raft.events import Event, MembershipChange, TransferLeadership
 from kvraft.raft.membership import changed
 from kvraft.raft.types import Index, NodeId, Term
+from kvraft.rpc.failures import request_error_of
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Applied, Change, StateUsage, StateView
 from kvraft.storage.state.history import History
@@ -143,6 +145,11 @@ class FakeNode:
         self.queue_waiters = QueueWaiters()
         self.command_seconds = Histogram(REQUEST_SECONDS)
         self.views = Views(lambda: self.state.view())  # noqa: PLW0108 - the state is exchanged
+        self.pending_bytes = Share(NodeSettings().waiting_bytes_max)
+        self.gather_s = 0.0
+        """How long batched calls are collected."""
+        self._collectors: dict[Callable[[], None], None] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
         self.term = Term(2)
         self.leader_id: NodeId | None = NodeId(3)
         self.leads = False
@@ -282,6 +289,45 @@ class FakeNode:
         batch = command_pb2.CommandBatch(version=BATCH_VERSION, time_ms=self.wall_ms, groups=[group])
         ((answer,),) = (applied.answers for applied in self.apply(batch))
         on_answer(answer)
+
+    def collect(self, submit: Callable[[], None], *, callers: int) -> None:
+        if not self._collectors:
+            asyncio.get_running_loop().call_later(self.gather_s, self._submit_collected)
+        self._collectors[submit] = None
+
+    def _submit_collected(self) -> None:
+        collectors, self._collectors = self._collectors, {}
+        for submit in collectors:
+            submit()
+
+    def propose(self, command, *, caller, grows_state, work, traces, on_outcome) -> None:
+        """Goes through `write`, which tests replace."""
+
+        async def write() -> None:
+            CALLER.set(caller)
+            try:
+                outcome = await self.write(command, grows_state=grows_state, work=work)
+            except Exception as error:  # noqa: BLE001
+                outcome = request_error_of(error, self.fail, "write")
+            on_outcome(outcome, {})
+
+        self._spawn(write())
+
+    def when_fresh(self, on_fresh) -> None:
+        async def read() -> None:
+            try:
+                await self.fresh()
+            except Exception as error:  # noqa: BLE001
+                on_fresh(request_error_of(error, self.fail, "read"))
+            else:
+                on_fresh(None)
+
+        self._spawn(read())
+
+    def _spawn(self, work) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     async def fresh(self) -> None:
         self._refuse()

@@ -21,6 +21,7 @@ from kvraft.machine.results import Answer, Failed
 from kvraft.node.sharing import CALLER
 from kvraft.rpc.registry import client_services
 from tests.fakes.client_port import client_port
+from tests.fakes.servers import new_server
 from tests.unit.rpc.fake_node import FakeNode
 from tests.unit.rpc.test_end_users import AUDIENCE, ISSUER, NOW_S, PUBLIC
 
@@ -117,7 +118,7 @@ async def until(holds: Callable[[], object]) -> None:
 
 @asynccontextmanager
 async def secured_port() -> AsyncIterator[SecuredPort]:
-    server = grpc.aio.server()
+    server = new_server()
     secured = SecuredPort(server)
     await server.start()
     try:

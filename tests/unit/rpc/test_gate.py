@@ -46,6 +46,13 @@ async def outcome(channel: grpc.aio.Channel, called: str, *bodies: bytes) -> grp
     return failed.value
 
 
+async def refusal_of(channel: grpc.aio.Channel, called: str, metadata=()) -> grpc.aio.AioRpcError:
+    """Sends nothing: a refusal does not wait for it, and gRPC loses the status if a write crosses it."""
+    with pytest.raises(grpc.aio.AioRpcError) as failed:
+        await channel.stream_stream(called)(metadata=metadata).read()
+    return failed.value
+
+
 def info(error: grpc.aio.AioRpcError) -> error_details_pb2.ErrorInfo:
     status = rpc_status.from_call(error)
     assert status is not None, error
@@ -74,25 +81,13 @@ def test_what_is_no_request_is_refused_by_name(
 def test_a_method_that_is_not_served_is_certainly_not_applied(
     runner: asyncio.Runner, port: Port, called: str
 ) -> None:
-    async def call() -> grpc.aio.AioRpcError:
-        """Sends nothing: the refusal does not wait for it, and gRPC takes what crosses it for a failure."""
-        with pytest.raises(grpc.aio.AioRpcError) as failed:
-            await port.channel.stream_stream(called)().read()
-        return failed.value
-
-    error = runner.run(call())
+    error = runner.run(refusal_of(port.channel, called))
     assert error.code() is grpc.StatusCode.UNIMPLEMENTED
     assert (info(error).reason, info(error).metadata["applied"]) == ("UNIMPLEMENTED", "no")
 
 
 def test_a_call_with_hundreds_of_headers_is_refused(runner: asyncio.Runner, port: Port) -> None:
-    async def call() -> grpc.aio.AioRpcError:
-        get = port.channel.stream_stream("/kvraft.v1.KvService/Get")
-        with pytest.raises(grpc.aio.AioRpcError) as failed:
-            await get(iter([b""]), metadata=(("a", ""),) * 200).read()
-        return failed.value
-
-    error = runner.run(call())
+    error = runner.run(refusal_of(port.channel, "/kvraft.v1.KvService/Get", (("a", ""),) * 200))
     assert (info(error).reason, info(error).metadata["applied"]) == ("INVALID_ARGUMENT", "no")
 
 
@@ -117,7 +112,7 @@ def test_what_came_before_nonsense_on_a_pipeline_is_answered(service: Service) -
 def test_only_a_stream_that_is_refused_at_its_opening_was_not_read(service: Service) -> None:
     """The same refusal is told to those whose writes were under way."""
     refusal = service.node.refusal = errors.diverged()
-    refused = service.runner.run(outcome(service.channel, "/kvraft.v1.PipelineService/Pipeline", b""))
+    refused = service.runner.run(refusal_of(service.channel, "/kvraft.v1.PipelineService/Pipeline"))
     assert (info(refused).reason, info(refused).metadata[UNREAD]) == ("DIVERGED", "true")
     assert refusal.metadata == {}
 

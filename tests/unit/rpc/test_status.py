@@ -155,7 +155,7 @@ def test_cancellation_reaches_the_handler(service: Service) -> None:
     service.node.fresh = never
 
     async def cancel() -> None:
-        call = service.kv.Get(kv_pb2.GetRequest(key=b"a"), timeout=0.05)
+        call = service.kv.Range(kv_pb2.RangeRequest(), timeout=0.5)
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await call
         assert raised.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED

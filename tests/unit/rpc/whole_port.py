@@ -13,6 +13,7 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from kvraft.api.operations import contract
 from kvraft.rpc.client_port import ClientPort
 from tests.fakes.client_port import client_port
+from tests.fakes.servers import TRANSPORTS, new_server
 from tests.unit.rpc.fake_node import FakeNode
 
 PATIENCE_S = 20
@@ -52,10 +53,10 @@ def runner() -> Iterator[asyncio.Runner]:
         yield runner
 
 
-@pytest.fixture(scope="module")
-def port(runner: asyncio.Runner) -> Iterator[Port]:
+@pytest.fixture(scope="module", params=TRANSPORTS)
+def port(request: pytest.FixtureRequest, runner: asyncio.Runner) -> Iterator[Port]:
     async def start() -> tuple[grpc.aio.Server, Port]:
-        server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
+        server = new_server(request.param)
         served = client_port(server, FakeNode())
         number = server.add_insecure_port("127.0.0.1:0")
         await server.start()

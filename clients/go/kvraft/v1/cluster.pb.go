@@ -1347,7 +1347,11 @@ type StatusResponse struct {
 	// Bytes of rows copied so far. Set only during a state compaction.
 	CompactedBytes *uint64 `protobuf:"varint,22,opt,name=compacted_bytes,json=compactedBytes,proto3,oneof" json:"compacted_bytes,omitempty"`
 	// Load statistics, if `with_load` was set.
-	Load          *Load `protobuf:"bytes,23,opt,name=load,proto3" json:"load,omitempty"`
+	Load *Load `protobuf:"bytes,23,opt,name=load,proto3" json:"load,omitempty"`
+	// The node's gRPC transport: `nghttp2` or `grpcio`. Empty for versions before 0.3.0, which use grpcio.
+	Transport string `protobuf:"bytes,24,opt,name=transport,proto3" json:"transport,omitempty"`
+	// Whether the node runs the compiled state machine and storage modules.
+	Compiled      bool `protobuf:"varint,25,opt,name=compiled,proto3" json:"compiled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1541,6 +1545,20 @@ func (x *StatusResponse) GetLoad() *Load {
 		return x.Load
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetTransport() string {
+	if x != nil {
+		return x.Transport
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetCompiled() bool {
+	if x != nil {
+		return x.Compiled
+	}
+	return false
 }
 
 // A member of the cluster.
@@ -1845,7 +1863,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x0ecommand_counts\x18\x03 \x03(\x04R\rcommandCounts\x12.\n" +
 	"\x13command_seconds_max\x18\x04 \x03(\x01R\x11commandSecondsMax\x12\x1c\n" +
 	"\treceivers\x18\x05 \x01(\rR\treceivers\x12\x18\n" +
-	"\awatches\x18\x06 \x01(\rR\awatches\"\x96\a\n" +
+	"\awatches\x18\x06 \x01(\rR\awatches\"\xd0\a\n" +
 	"\x0eStatusResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12!\n" +
@@ -1871,7 +1889,9 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x10state_file_bytes\x18\x14 \x01(\x04R\x0estateFileBytes\x12#\n" +
 	"\rhistory_bytes\x18\x15 \x01(\x04R\fhistoryBytes\x12,\n" +
 	"\x0fcompacted_bytes\x18\x16 \x01(\x04H\x00R\x0ecompactedBytes\x88\x01\x01\x12#\n" +
-	"\x04load\x18\x17 \x01(\v2\x0f.kvraft.v1.LoadR\x04loadB\x12\n" +
+	"\x04load\x18\x17 \x01(\v2\x0f.kvraft.v1.LoadR\x04load\x12\x1c\n" +
+	"\ttransport\x18\x18 \x01(\tR\ttransport\x12\x1a\n" +
+	"\bcompiled\x18\x19 \x01(\bR\bcompiledB\x12\n" +
 	"\x10_compacted_bytes\"\xd5\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12%\n" +
