@@ -20,6 +20,7 @@ Modules:
     machine                  the deterministic state machine
     backup                   the backup file format
     wire                     gRPC server options and status codes
+    transport                gRPC in the event loop, on libnghttp2
     storage                  the write-ahead log and the LMDB state
     tls                      certificates and credentials
     errors, reasons, limits  public aliases of these modules of `api`

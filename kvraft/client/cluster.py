@@ -249,8 +249,8 @@ class Status:
     """Bytes copied so far by a running state compaction; otherwise None."""
     load: Load | None = None
     """Load statistics, if `with_load` was set."""
-    transport: str = "grpcio"
-    """The node's gRPC transport: "nghttp2" or "grpcio"."""
+    transport: str = ""
+    """The node's gRPC transport, `nghttp2` or `grpcio`; empty for versions before 0.3.0."""
     compiled: bool = False
     """Whether the node runs the compiled state machine and storage modules."""
 
@@ -280,7 +280,7 @@ class Status:
             feature_level_max=message.feature_level_max,
             compacted_bytes=message.compacted_bytes if message.HasField("compacted_bytes") else None,
             load=Load.of(message.load) if message.HasField("load") else None,
-            transport=message.transport or "grpcio",
+            transport=message.transport,
             compiled=message.compiled,
         )
 

@@ -33,7 +33,6 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "VERSION": answered(lambda each: each.version),
     "LEVEL": answered(lambda each: each.feature_level),
     "ALARMS": answered(lambda each: len(each.alarms) or "none"),
-    "TRANSPORT": answered(lambda each: each.transport),
 }
 
 
@@ -59,7 +58,7 @@ def status(settings: Settings, *, check: bool) -> None:
 
     with connect(settings) as client:
         answers = client.cluster.status_of_all()
-    show(settings, objects_of(answers), Table(COLUMNS, answers.items()), *_alarms(answers))
+    show(settings, objects_of(answers), Table(COLUMNS, answers.items()), *_notes(answers))
     if all(isinstance(answer, KvraftError) for answer in answers.values()):
         cause = next(iter(answers.values()))
         raise Failure(
@@ -77,10 +76,12 @@ def _size(size_bytes: int) -> str:
     return decimal(size_bytes)
 
 
-def _alarms(answers: dict[str, Status | KvraftError]) -> Iterator[str]:
+def _notes(answers: dict[str, Status | KvraftError]) -> Iterator[str]:
     from kvraft.client import KvraftError
 
     for endpoint, answer in answers.items():
         if not isinstance(answer, KvraftError):
             for alarm in answer.alarms:
                 yield f"{endpoint}: {alarm.kind} on member {alarm.member_id}: {alarm.message}"
+            if answer.transport == "grpcio":
+                yield f"{endpoint}: uses the grpcio transport, which is slower than nghttp2"

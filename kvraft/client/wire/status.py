@@ -52,6 +52,7 @@ _HANDSHAKES = {
     "WRONG_VERSION_NUMBER": "the server does not use TLS: connect without certificates",
     "CERTIFICATE_VERIFY_FAILED": "the server certificate failed verification against the configured CA",
     "is not in peer certificate": "the server certificate is for another host",
+    "Unwrap failed": "the server sent a TLS alert; it may require mTLS and a client certificate from its CA",
     "Socket closed": (
         "the server closed the connection; it may require TLS (tls, --ca-file) and a client certificate"
     ),
