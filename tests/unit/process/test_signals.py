@@ -70,7 +70,7 @@ def test_nothing_of_the_program_is_imported_before_signals_are_handled() -> None
     ended = run(
         "import sys, kvraft.__main__; print(*sorted(m for m in sys.modules if m.startswith('kvraft')))"
     )
-    assert ended.stdout.split() == ["kvraft", "kvraft.__main__", "kvraft.version"]
+    assert ended.stdout.split() == ["kvraft", "kvraft.__main__", "kvraft.compiled", "kvraft.version"]
 
 
 def _catches(pid: int, number: int) -> bool:
