@@ -114,6 +114,13 @@ test: install tools ## Run all tests except those marked nightly or toolchain
 	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal $(NODES:%=--ignore=%)
 	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(NODES)
 
+FALLBACK_TESTS := $(addprefix tests/cluster/test_,auth.py contract.py descriptors.py forged_peers.py limits.py tls.py)
+
+.PHONY: test-fallback
+test-fallback: install ## Run the contract, limit and security tests on nodes as they run without a C compiler
+	KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(BIN)/python -m pytest -m 'not toolchain and not nightly' \
+		--numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(FALLBACK_TESTS)
+
 NEWEST := 3.14
 
 .PHONY: test-newest
@@ -183,6 +190,7 @@ MINUTES ?= 60
 .PHONY: nightly
 nightly: install ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
 	@$(BIN)/python -m tests.nightly $(MINUTES)
+	@KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(MAKE) --no-print-directory test clients
 
 .PHONY: chart
 chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)

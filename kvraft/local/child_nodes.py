@@ -17,6 +17,8 @@ from kvraft.api.addresses import MemberAddresses
 from kvraft.local.ports import free_ports
 from kvraft.tls.files import TlsFiles
 
+_INHERITED = ("KVRAFT_TRANSPORT", "KVRAFT_PURE_PYTHON")
+"""These select the implementation, not the cluster."""
 _PROXIES = {"http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "no_proxy", "no_grpc_proxy"}
 
 _children: WeakSet[subprocess.Popen[bytes]] = WeakSet()
@@ -65,7 +67,7 @@ def environment() -> dict[str, str]:
     return {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith("KVRAFT_") and name.lower() not in _PROXIES
+        if name in _INHERITED or not (name.startswith("KVRAFT_") or name.lower() in _PROXIES)
     }
 
 
