@@ -1,6 +1,6 @@
 """Measurements of real nodes on one machine. What counts are ratios inside a run.
 
-peers           `make bench-peers`: beside what one could take instead; read this first
+peers           `make bench-peers`: comparison with etcd, JetStream, RabbitMQ and Redis; read this first
 generator       the load of it, in Go
 latency         `make bench-latency`: messages from end to end, and through the death of the leader
 idle            `make bench-idle`: a gateway before which thousands of browsers wait

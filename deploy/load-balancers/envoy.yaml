@@ -1,4 +1,4 @@
-# Envoy before a cluster: gRPC to the nodes, call by call, and HTTP to the gateways (docs/operating/load-balancers.md).
+# Envoy configuration that balances gRPC calls over the nodes and HTTP over the gateways (docs/operating/load-balancers.md).
 static_resources:
   listeners:
     - name: grpc
@@ -10,7 +10,7 @@ static_resources:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: grpc
                 codec_type: HTTP2
-                stream_idle_timeout: 0s # streams are silent for as long as nothing happens
+                stream_idle_timeout: 0s # streams can be idle indefinitely
                 http_filters: &router
                   - name: envoy.filters.http.router
                     typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
@@ -22,8 +22,8 @@ static_resources:
                         - match: {prefix: /}
                           route:
                             cluster: nodes
-                            timeout: 0s # callers say how long they wait
-                            # Only what no node has seen. What else may be repeated, callers know better.
+                            timeout: 0s # clients set their own deadlines
+                            # Retry only calls that reached no node. Clients decide on all other retries.
                             retry_policy: {retry_on: "connect-failure,refused-stream", num_retries: 2}
     - name: http
       address: {socket_address: {address: 10.0.0.10, port_value: 8080}}
@@ -40,7 +40,7 @@ static_resources:
                     - name: gateways
                       domains: ["*"]
                       routes:
-                        # What may be repeated is: reads, a value that is put, a message by its id.
+                        # Retry only idempotent requests: reads, puts, and sends (deduplicated by message ID).
                         - match: {path: /v1/messages}
                           route: &repeated
                             cluster: gateways
@@ -49,7 +49,7 @@ static_resources:
                               retry_on: "5xx,reset"
                               num_retries: 3
                               host_selection_retry_max_attempts: 5
-                              retry_host_predicate: # not where it has just failed
+                              retry_host_predicate: # retry on a different gateway
                                 - name: envoy.retry_host_predicates.previous_hosts
                                   typed_config:
                                     "@type": type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
@@ -76,8 +76,8 @@ static_resources:
               - {endpoint: {address: {socket_address: {address: 10.0.0.3, port_value: 7001}}}}
     - name: gateways
       connect_timeout: 1s
-      lb_policy: ROUND_ROBIN # who has just died has the fewest calls, and would get all of them
-      circuit_breakers: {thresholds: [{max_retries: 1000}]} # by default 3 at a time: those of a gateway that died are more
+      lb_policy: ROUND_ROBIN # least-request would favor a gateway that has just failed
+      circuit_breakers: {thresholds: [{max_retries: 1000}]} # the default of 3 concurrent retries is too low when a gateway fails
       health_checks:
         - timeout: 1s
           interval: 1s

@@ -1,1 +1,1 @@
-"""What nodes say to each other and keep: no part of the contract with clients."""
+"""The peer protocol and the storage formats. They are not part of the public API."""

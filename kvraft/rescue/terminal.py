@@ -191,8 +191,8 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
 1. Start node {identity.node_id}. It serves requests immediately."""
     if others:
         text += f"""
-2. Start node {" and ".join(others)} with empty data directories and the same initial_members: they
-   receive a snapshot and then become voters."""
+2. Start the other members ({", ".join(others)}) with empty data directories and the same
+   initial_members. They receive a snapshot and then become voters."""
     if restored.ended_tokens:
         text += f"""
 

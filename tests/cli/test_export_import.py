@@ -81,7 +81,7 @@ def test_a_bad_line_is_named_and_told_how_to_go_on(run: Run, node: FakeNode, bad
     stopped = run("import", "-", stdin=lines)
     assert stopped.exit_code == 2
     assert "line 2: " in stopped.stderr
-    assert "1 lines are done; resume with --from-line 2" in stopped.stderr
+    assert "1 lines were processed; resume with --from-line 2" in stopped.stderr
     assert set(node.keys) == {b"a"}
     skipped = run("import", "-", "--from-line", "2", "--bad-lines", "skip", stdin=lines)
     assert skipped.stdout == "1 keys stored, 1 skipped\n"

@@ -106,7 +106,7 @@ def test_a_bad_line_stops_it_and_the_next_run_goes_on_there(served: Served, tmp_
 
     assert result.exit_code == 2
     assert "line 2: invalid JSON" in result.stderr
-    assert "The lines before 2 are done" in result.stderr
+    assert "All lines before line 2 were processed" in result.stderr
     assert imported(served, file, "--bad-lines", "skip") == counts(lines=3, resumed=1, sent=1, skipped=1)
     assert received(served) == ["m1", "m3"]
 
@@ -161,7 +161,7 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
         _, err = process.communicate(timeout=PATIENCE_S)
 
     assert process.returncode == 130
-    assert "interrupted, 2 lines are done" in err
+    assert "interrupted after 2 lines" in err
     served.run("msg", "ack", "bob", "main", "--through", "2")
     assert imported(served, file)["resumed"] == 2
     assert received(served) == ["m3", "m4"]

@@ -243,7 +243,8 @@ def _batches(items: Iterable[Item], from_line: int, *, skip: bool) -> Iterator[_
 def _how_to_resume(source: Source, counts: Counts) -> str:
     if source.resume_flags is None:
         return f"the copy is incomplete ({counts.stored:,} keys stored); run the import again"
-    return f"{counts.lines:,} lines are done; resume with --from-line {counts.lines + 1}{source.resume_flags}"
+    flags = f"--from-line {counts.lines + 1}{source.resume_flags}"
+    return f"{counts.lines:,} lines were processed; resume with {flags}"
 
 
 def _print(settings: Settings, counts: Counts, *, dry_run: bool) -> None:

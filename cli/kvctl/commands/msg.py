@@ -78,7 +78,7 @@ def msg() -> None:
     "ttl_s",
     type=TTL,
     metavar="SECONDS",
-    help="Expire the message this many seconds after it is queued.",
+    help="Expire the message this many seconds after it is queued (default: 30 days).",
 )
 @click.option(
     "--delay", "delay_s", type=Seconds(), metavar="SECONDS", help="Delay delivery by this many seconds."
@@ -256,7 +256,13 @@ def pull(
     metavar="NUMBER",
     help="Acknowledge all messages up to and including this sequence number.",
 )
-@click.option("--epoch", type=REVISION, default=0, help="Epoch of the device's session, if one is open.")
+@click.option(
+    "--epoch",
+    type=REVISION,
+    default=0,
+    metavar="EPOCH",
+    help="Epoch of the device's open session (default: 0, no session).",
+)
 @pass_settings
 def ack(
     settings: Settings,
@@ -293,7 +299,13 @@ def ack(
     metavar="TEXT",
     help="Failure reason to store if the message becomes a dead letter.",
 )
-@click.option("--epoch", type=REVISION, default=0, help="Epoch of the device's session, if one is open.")
+@click.option(
+    "--epoch",
+    type=REVISION,
+    default=0,
+    metavar="EPOCH",
+    help="Epoch of the device's open session (default: 0, no session).",
+)
 @pass_settings
 def nack(
     settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...], reason: str, epoch: int

@@ -133,7 +133,7 @@ async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool
         except StoppedError as error:
             raise _stopped(error, importer.counts) from error
         except asyncio.CancelledError:
-            print_note(f"kvctl: interrupted, {importer.counts.done:,} lines are done")
+            print_note(f"kvctl: interrupted after {importer.counts.done:,} lines")
             raise
         return importer.counts
 
@@ -141,7 +141,7 @@ async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool
 def _stopped(error: StoppedError, counts: Counts) -> Failure:
     full = getattr(error.__cause__, "reason", "") == "QUEUE_FULL"
     return Failure(
-        f"{error}\nThe lines before {counts.done + 1:,} are done; run the import again to resume.",
+        f"{error}\nAll lines before line {counts.done + 1:,} were processed; run the import again to resume.",
         exit_code=ExitCode.REFUSED if full else ExitCode.USAGE,
         reason="QUEUE_FULL" if full else "BAD_LINE",
         line=error.number,

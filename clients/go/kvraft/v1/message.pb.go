@@ -860,8 +860,9 @@ type BatchSendMessagesRequest struct {
 	Requests []*SendMessageRequest `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`
 	// Optional. Deduplicates retries of the whole batch.
 	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The client resends messages that fail with TOO_MUCH_WORK, so the node responds after one log entry.
-	// If unset, the node may propose them itself before it responds. Must be the same in every retry.
+	// Whether the node responds after one log entry, leaving the client to resend messages that fail
+	// with TOO_MUCH_WORK. If false, the node may propose them again itself before it responds. Must
+	// be the same in every retry.
 	AllowPartial  bool `protobuf:"varint,3,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

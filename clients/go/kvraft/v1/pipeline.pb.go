@@ -141,8 +141,9 @@ type WriteBatch struct {
 	RequestId *RequestId `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// 1 to 1,000 commands, at most 4 MiB in total.
 	Commands []*WriteCommand `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
-	// The client resends commands that fail with TOO_MUCH_WORK, so the node responds after one log entry.
-	// If unset, the node may propose them itself before it responds. Must be the same in every retry.
+	// Whether the node responds after one log entry, leaving the client to resend commands that fail
+	// with TOO_MUCH_WORK. If false, the node may propose them again itself before it responds. Must
+	// be the same in every retry.
 	AllowPartial  bool `protobuf:"varint,3,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
