@@ -37,6 +37,7 @@ NOT_RUN = {
     "README.md: each has a test of its own",
     "backups.md: needs another machine",
     "backups.md: tests/cluster/test_backup.py does",
+    "browsers.md: needs a browser",
     "browsers.md: tests/docs/test_browser.py does",
     "console.md: tests/cluster/test_console.py does",
     "data.md: needs etcd and Redis",
