@@ -39,6 +39,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     page_tokens              encoding of page tokens
     header, freshness        response headers and read consistency
     sending, outbox          stream writes and backpressure
+    read_ahead               reading a stream while a request waits
     failures                 conversion of exceptions to errors
     connections              closing of client connections at the socket level
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import closing
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -23,8 +24,10 @@ from kvraft.node.deliveries.events import (
 )
 from kvraft.node.serving import Serving
 from kvraft.rpc import gate
+from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.read_ahead import ReadAhead
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
 from kvraft.rpc.users.receive_requests import attach_order, check_acknowledge, refusals
@@ -79,24 +82,35 @@ class ReceiveService:
         has_room: asyncio.Event,
     ) -> None:
         """Reads commands, but not of a client that does not read the answers: HTTP/2 holds it back."""
+        with closing(ReadAhead(requests)) as frames:
+            while taken := await frames.take():
+                await _until_room(stream, has_room)
+                unready: RequestError | None = None
+                if any(command.HasField("attach") for request in taken for command in request.commands):
+                    # One read index serves all frames that arrived before it was requested.
+                    unready = await frames.during(self._until_ready())
+                for request in taken:
+                    await _until_room(stream, has_room)
+                    CALL.get().verify()
+                    self._carry_out_all(request, stream, unready)
+
+    def _carry_out_all(
+        self,
+        request: message_pb2.ReceiveMessagesRequest,
+        stream: DeliveryStream,
+        unready: RequestError | None,
+    ) -> None:
         deliveries = self._node.deliveries
-        async for request in requests:
-            while stream.is_behind:
-                has_room.clear()
-                await has_room.wait()
-            if not request.commands:
-                stream.queue(CommandRefused(0, invalid("commands", "is empty; set at least one")))
-            unready: RequestError | None = None
-            if any(command.HasField("attach") for command in request.commands):
-                unready = await self._until_ready()
-            due_ms = deliveries.deadline_ms
-            for command in request.commands:
-                try:
-                    self._carry_out(command, stream, unready)
-                except RequestError as error:
-                    stream.queue(CommandRefused(_attachment_id(command), error))
-            if deliveries.deadline_ms < due_ms:
-                self._node.wake()
+        if not request.commands:
+            stream.queue(CommandRefused(0, invalid("commands", "is empty; set at least one")))
+        due_ms = deliveries.deadline_ms
+        for command in request.commands:
+            try:
+                self._carry_out(command, stream, unready)
+            except RequestError as error:
+                stream.queue(CommandRefused(_attachment_id(command), error))
+        if deliveries.deadline_ms < due_ms:
+            self._node.wake()
 
     async def _until_ready(self) -> RequestError | None:
         """Waits until this node, if it leads, knows of everything that was committed. What it failed with: it
@@ -152,6 +166,12 @@ class ReceiveService:
             events.append(message)
             size_bytes += event.size_bytes if isinstance(event, Delivered) else _EVENT_BYTES
         return message_pb2.ReceiveMessagesResponse(events=events) if events else None
+
+
+async def _until_room(stream: DeliveryStream, has_room: asyncio.Event) -> None:
+    while stream.is_behind:
+        has_room.clear()
+        await has_room.wait()
 
 
 def _attachment_id(command: message_pb2.ReceiveCommand) -> int:

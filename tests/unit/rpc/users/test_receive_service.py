@@ -357,3 +357,30 @@ def test_an_ephemeral_message_at_a_follower_says_who_leads() -> None:
         assert found.metadata["leader_address"] == MEMBERS[3].client_address
 
     with_world(scenario)
+
+
+def test_attach_frames_that_arrive_during_a_read_index_share_the_next_one() -> None:
+    count = 20
+
+    async def scenario(world: World) -> None:
+        epochs = [await world.device(f"d{number}") for number in range(4)]
+        read_indexes = 0
+
+        async def slow_read_index() -> None:
+            nonlocal read_indexes
+            read_indexes += 1
+            await asyncio.sleep(0.2)
+
+        world.node.fresh = slow_read_index
+        stream = world.receive()
+        for number in range(count):
+            stream.say(attach(number + 1, f"d{number % 4}", epochs[number % 4]))
+        attached = []
+        while len(attached) < count:
+            if (event := await stream.event()).HasField("attached"):
+                attached.append(event.attachment_id)
+        assert attached == list(range(1, count + 1))
+        assert 2 <= read_indexes < count
+        stream.call.cancel()
+
+    with_world(scenario)
