@@ -185,6 +185,10 @@ QUEUES ?= 10000
 restore-drill: install ## Back up a cluster under load, destroy it, restore it and verify it (KEYS=100000 QUEUES=10000)
 	@$(BIN)/python -m tests.cluster.restore_drill $(KEYS) $(QUEUES)
 
+.PHONY: soak
+soak: install ## Check that a node's memory stays flat under load, cancellations and kills (SOAK_MINUTES=30)
+	@$(BIN)/python -m tests.cluster.soak $(SOAK_MINUTES)
+
 MINUTES ?= 60
 
 .PHONY: nightly
