@@ -74,6 +74,7 @@ class Channel:
         self._is_closed = True
         if self._connecting is not None:
             self._connecting.cancel()
+            self._connecting = None
         for connection in self._connections:
             if not connection.is_lost:
                 connection.flush()
@@ -149,6 +150,8 @@ class Channel:
             found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         except OSError as error:
             return f"cannot resolve the name: {error.strerror}"
+        except UnicodeError:
+            return "the host name is not valid"
         failure = "the name has no address"
         for address in dict.fromkeys(str(where[0]) for *_, where in found):
             try:

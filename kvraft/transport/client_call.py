@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, Awaitable, Callable, Generator, Iterable
+from math import inf
 from time import monotonic
 from typing import Any, NoReturn
 
 import grpc
 import grpc.aio
-from google.protobuf.message import DecodeError
 
 from kvraft.transport import compression, fields
 from kvraft.transport.connection import Connection
@@ -25,12 +25,20 @@ _RESET_CODES = {
     fields.CANCEL: grpc.StatusCode.CANCELLED,
     fields.ENHANCE_YOUR_CALM: grpc.StatusCode.RESOURCE_EXHAUSTED,
 }
+_HTTP_CODES = {
+    b"400": grpc.StatusCode.INTERNAL,
+    b"401": grpc.StatusCode.UNAUTHENTICATED,
+    b"403": grpc.StatusCode.PERMISSION_DENIED,
+    b"404": grpc.StatusCode.UNIMPLEMENTED,
+    **dict.fromkeys((b"429", b"502", b"503", b"504"), grpc.StatusCode.UNAVAILABLE),
+}
+"""For a response without a gRPC status, such as a proxy's."""
 
 
 class ClientCall(Messages):
     """Await it for a single response, or iterate it for a stream. Failures raise `grpc.aio.AioRpcError`."""
 
-    __slots__ = ("_error", "_has_headers", "_is_attached", "_sender", "_timer")
+    __slots__ = ("_deadline_s", "_error", "_has_headers", "_is_attached", "_sender", "_timer")
     SIDE = "CLIENT"
 
     def __init__(
@@ -50,25 +58,20 @@ class ClientCall(Messages):
         """Also set when the call ends without them."""
         self._error: StatusError | None = None
         """Why this side ended the call."""
-        self._timer = deadline_s = None
-        if timeout_s is not None:
-            expired = StatusError(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
-            self._timer, deadline_s = loop.call_later(timeout_s, self._end, expired), monotonic() + timeout_s
-        self._sender: asyncio.Task[None] | None = loop.create_task(
-            self._send(connect, headers, requests, deadline_s)
-        )
+        self._deadline_s = inf if timeout_s is None else monotonic() + timeout_s
+        self._timer = None if timeout_s is None else loop.call_later(timeout_s, self._expire)
+        self._sender: asyncio.Task[None] | None = loop.create_task(self._send(connect, headers, requests))
 
     async def _send(
         self,
         connect: Callable[[], Awaitable[Connection]],
         headers: list[Pair],
         requests: Requests,
-        deadline_s: float | None,
     ) -> None:
         try:
             connection = await connect()
-            if deadline_s is not None:
-                headers.append((b"grpc-timeout", _timeout(deadline_s - monotonic())))
+            if self._deadline_s < inf:
+                headers.append((b"grpc-timeout", _timeout(self._deadline_s - monotonic())))
             self._attach(connection, connection.session.request(Fields(headers)))
             self._is_attached = True
             connection.flush_soon()
@@ -93,9 +96,20 @@ class ClientCall(Messages):
             found = dict(fields.pairs_of(stream.headers))
             self._encoding = found.get(b"grpc-encoding", compression.IDENTITY)
             self._has_headers.set()
+            if (status := found.get(b":status", b"")) != b"200" and b"grpc-status" not in found:
+                code = _HTTP_CODES.get(status, grpc.StatusCode.UNKNOWN)
+                self._end(
+                    StatusError(code, f"the response has HTTP status {status.decode(errors='replace')}")
+                )
         if stream.is_ended or stream.is_closed:
+            if monotonic() >= self._deadline_s:
+                self._expire()  # the server's reset at the deadline can overtake the timer
             self._stop_sending()
         super().on_change()
+
+    def _expire(self) -> None:
+        if self._sender is not None:
+            self._end(StatusError(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded"))
 
     def _stop_sending(self) -> None:
         """Releases everything but the messages that were received."""
@@ -111,7 +125,9 @@ class ClientCall(Messages):
             self._connection.flush_soon()
 
     def _end(self, error: StatusError) -> None:
-        self._error = self._error or error
+        self._error = self._error or StatusError(
+            error.code, error.details
+        )  # a traceback would hold this call
         self._stop_sending()
         if self._reader is not None and not self._reader.done():
             self._reader.set_exception(error)
@@ -146,8 +162,6 @@ class ClientCall(Messages):
             if self._error is not None:
                 self._fail(StatusError(self._error.code, self._error.details))
             message = await self._read()
-        except DecodeError:
-            self._fail(StatusError(grpc.StatusCode.INTERNAL, "cannot decode a response"))
         except asyncio.CancelledError:
             self.cancel()
             raise
@@ -172,6 +186,8 @@ class ClientCall(Messages):
         return self._stream.headers if self._stream.trailers is None else self._stream.trailers
 
     def _status(self) -> tuple[grpc.StatusCode, str]:
+        if self._error is not None:
+            return self._error.code, self._error.details
         if self._stream.is_ended:
             status = fields.decode_status(fields.pairs_of(self._status_block() or b""))
             return status or (grpc.StatusCode.UNKNOWN, "the response has no gRPC status")

@@ -22,20 +22,16 @@ def compress(message: bytes, encoding: bytes) -> bytes:
     return zlib.compress(message, 1, WINDOW_BITS[encoding])
 
 
-async def decompress(message: bytes, encoding: bytes, size_max: int, lock: asyncio.Lock) -> bytes:
+async def decompress(message: bytes, encoding: bytes, size_max: int) -> bytes:
     """Returns the message, or its first `size_max + 1` bytes if it is larger. Raises StatusError.
 
-    Large messages are inflated in a thread, one per `lock` at a time, so that a compression bomb delays
-    neither the event loop nor other connections."""
+    Large messages are inflated in a thread, so that a compression bomb does not delay the event loop."""
     if encoding not in WINDOW_BITS:
         raise StatusError(grpc.StatusCode.INTERNAL, "a message is compressed, but grpc-encoding is not set")
     small_max = min(size_max, SMALL_MESSAGE_BYTES)
-    if len(small := _inflate(message, encoding, small_max)) <= small_max:
+    if len(message) <= small_max and len(small := _inflate(message, encoding, small_max)) <= small_max:
         return small
-    async with lock:
-        return await asyncio.get_running_loop().run_in_executor(
-            _thread(), _inflate, message, encoding, size_max
-        )
+    return await asyncio.get_running_loop().run_in_executor(_thread(), _inflate, message, encoding, size_max)
 
 
 def _inflate(message: bytes, encoding: bytes, size_max: int) -> bytes:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import fcntl
 import ssl
+import termios
 from collections.abc import Sequence
 from time import monotonic
 from typing import cast
@@ -21,6 +23,8 @@ WRITE_BYTES = 128 << 10
 """The output taken from the session for one write. The rest stays with its streams under backpressure."""
 LINGER_S = 1.0
 """How long a closed connection waits for the peer to read the rest and close its side."""
+LINGER_ROUNDS = 10
+"""After a graceful close, the wait is repeated this often while output is still in transit."""
 STALL_GRACE_S = 0.25
 """A timeout is confirmed after this delay, because timers run before reads when this process was stalled."""
 
@@ -41,6 +45,7 @@ class Connection(asyncio.Protocol):
         )
         self.uploads = Uploads(port_limits.upload_bytes_max)
         self.inflating = asyncio.Lock()
+        """Held while a message is decompressed, so that connections share the thread fairly."""
         self.close_reason = ""
         """Empty while the connection is open."""
         self._tls = tls
@@ -212,7 +217,16 @@ class Connection(asyncio.Protocol):
                     self._socket.write(self._tls.close())
                 self._socket.write_eof()
         self._end(reason)
-        self._timer = self.loop.call_later(LINGER_S, self._socket.abort, context=self._context)
+        self._linger(LINGER_ROUNDS if self.session.has_settings and error_code is None else 0)
+
+    def _linger(self, rounds: int) -> None:
+        self._timer = self.loop.call_later(LINGER_S, self._end_linger, rounds, context=self._context)
+
+    def _end_linger(self, rounds: int) -> None:
+        if rounds and _has_output_in_transit(self._socket):
+            self._linger(rounds - 1)
+        else:
+            self._socket.abort()
 
     def abort(self, reason: str) -> None:
         """Fails the open calls and closes the socket at once."""
@@ -233,3 +247,13 @@ class Connection(asyncio.Protocol):
             self.close_reason = reason
             self.session.close()
             self._dispatch(self.session.take_changed())
+
+
+def _has_output_in_transit(transport: asyncio.Transport) -> bool:
+    """Includes the kernel's send queue, which is discarded if input arrives for a closed socket."""
+    if transport.is_closing():
+        return False
+    if transport.get_write_buffer_size():
+        return True
+    socket = transport.get_extra_info("socket")
+    return socket is not None and any(fcntl.ioctl(socket.fileno(), termios.TIOCOUTQ, bytes(4)))

@@ -72,6 +72,6 @@ def peer_name(address: object) -> str:
     if not isinstance(address, tuple):
         return LOCAL
     host, port = address[0], address[1]
-    if "." in host:
+    if ":" not in host or (host.startswith("::ffff:") and "." in host):
         return f"ipv4:{host.removeprefix('::ffff:')}:{port}"
     return f"ipv6:%5B{host}%5D:{port}"

@@ -13,6 +13,7 @@ from typing import Any, ClassVar, NoReturn
 
 import grpc
 import grpc.aio
+from google.protobuf.message import DecodeError
 
 from kvraft.transport import compression
 from kvraft.transport.connection import Connection
@@ -39,6 +40,7 @@ class Messages(DirectStream):
         "_decode",
         "_encode",
         "_encoding",
+        "_is_pushing",
         "_is_uploading",
         "_reader",
         "_reads",
@@ -58,7 +60,7 @@ class Messages(DirectStream):
         self._writers: list[asyncio.Future[None]] = []
         self._consumer: Callable[[Any], None] | None = None
         self._reads = 0
-        self._is_uploading = False
+        self._is_pushing = self._is_uploading = False
         self.was_compressed = False
         """Whether the last message was received compressed."""
 
@@ -83,15 +85,18 @@ class Messages(DirectStream):
                 if not writer.done():
                     writer.set_result(None)
             self._writers.clear()
-        if reader is not None and not reader.done():
+        if reader is not None and not reader.done() and not self._is_pushing:
             try:
                 if self._consumer is not None:
+                    self._is_pushing = True  # a consumer that writes causes a nested call
                     self._push(self._consumer)
                 if self._is_readable() and not reader.done():
                     reader.set_result(None)
             except Exception as error:  # noqa: BLE001 - raised in the reading task
                 if not reader.done():
                     reader.set_exception(error)
+                del reader  # the traceback holds this frame, which would form a cycle
+            self._is_pushing = False
         if stream.is_closed:
             stream.owner = None
             self._end_upload()
@@ -121,6 +126,8 @@ class Messages(DirectStream):
         except StatusError as error:
             error.__traceback__ = None  # its frames hold the message
             self._fail(error)
+        except DecodeError:
+            self._fail(StatusError(grpc.StatusCode.INTERNAL, "cannot decode a message"))
 
     async def _next(self) -> Any:
         stream = self._stream
@@ -134,7 +141,8 @@ class Messages(DirectStream):
                 await self._reader
             finally:
                 self._reader = None
-        flag, message = stream.next_flag, self._take()
+        flag = stream.next_flag
+        message = await self._take_compressed() if flag == 1 else self._take()
         if message is None:
             if stream.received_bytes and stream.is_ended:
                 raise StatusError(grpc.StatusCode.INTERNAL, "the stream ended in the middle of a message")
@@ -142,11 +150,19 @@ class Messages(DirectStream):
         if flag > 1:
             raise StatusError(grpc.StatusCode.INTERNAL, f"a message has the invalid compression flag {flag}")
         self.was_compressed = flag == 1
-        if self.was_compressed:
-            size_max, lock = self._connection.limits.message_bytes_max, self._connection.inflating
-            message = await compression.decompress(message, self._encoding, size_max, lock)
-            self._check_size("Received", len(message))
         return message if self._decode is None else self._decode(message)
+
+    async def _take_compressed(self) -> bytes | None:
+        """A connection inflates one message at a time. The others wait in their streams, where they count
+        against the limits."""
+        connection = self._connection
+        async with connection.inflating:
+            if (message := self._take()) is not None:
+                message = await compression.decompress(
+                    message, self._encoding, connection.limits.message_bytes_max
+                )
+                self._check_size("Received", len(message))
+        return message
 
     def _push(self, consumer: Callable[[Any], None]) -> None:
         """Delivers complete messages, and leaves anything unusual to the reading task."""

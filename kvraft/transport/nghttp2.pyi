@@ -27,6 +27,7 @@ class Stream:
     headers: bytes | None
     """The first header block, without a valid `grpc-timeout`."""
     trailers: bytes | None
+    """Only those of a response are kept."""
     deadline_s: float
     """From `grpc-timeout`, on the clock given to `Session.receive`; infinite without one."""
     error_code: int
@@ -72,9 +73,11 @@ class Session:
     """One HTTP/2 connection. Any method may raise ProtocolError, after which it must be closed."""
 
     held_bytes: int
-    """The memory of the open streams, including buffered messages in both directions."""
+    """The memory of the open streams, including their headers and buffered messages in both directions."""
     stream_count: int
     opened_streams: int
+    completed_streams: int
+    """Responses that a server has sent to the end."""
     useful_frames: int
     """HEADERS and non-empty DATA frames, in both directions."""
     control_frames: int

@@ -135,7 +135,7 @@ cdef extern from *:
 cdef enum:
     # Frame types, flags and error codes of RFC 9113.
     DATA = 0, HEADERS = 1, RST_STREAM = 3, SETTINGS = 4, PING = 6, GOAWAY = 7, CONTINUATION = 9
-    END_STREAM = 1, ACK = 1
+    END_STREAM = 1, ACK = 1, PADDED = 8
     NO_ERROR = 0, PROTOCOL_ERROR = 1, INTERNAL_ERROR = 2, CANCEL = 8
     # Constants of the library.
     DATA_EOF = 1, DATA_NO_END_STREAM = 2
@@ -233,6 +233,7 @@ cdef class Stream:
     cdef Session session
     cdef Buffer inbound, outbound
     cdef Fields final_fields
+    cdef size_t overhead
     cdef bint is_changed, is_sending
 
     def __cinit__(self):
@@ -362,7 +363,7 @@ cdef class Stream:
     cdef int close(self, uint32_t error_code) except -1:
         """Messages that were received stay readable."""
         self.release(&self.outbound, self.outbound.size)
-        self.session.held_bytes -= self.inbound.size + STREAM_OVERHEAD
+        self.session.held_bytes -= self.inbound.size + self.overhead
         self.is_closed = self.is_finished = True
         self.error_code = error_code
         if self.owner is not None:
@@ -375,7 +376,7 @@ cdef class Stream:
 @cython.final
 cdef class Session:
     cdef readonly size_t held_bytes
-    cdef readonly uint64_t opened_streams, useful_frames, control_frames, resets, ping_acks
+    cdef readonly uint64_t opened_streams, completed_streams, useful_frames, control_frames, resets, ping_acks
     cdef readonly double deadline_s
     cdef readonly bint has_settings, has_goaway
     cdef void *handle
@@ -521,6 +522,7 @@ cdef class Session:
         stream.id, stream.session = stream_id, self
         self.streams[stream_id] = stream
         stream.is_closed = stream.is_finished = False
+        stream.overhead = STREAM_OVERHEAD
         self.held_bytes += STREAM_OVERHEAD
         self.opened_streams += 1
         return stream
@@ -537,10 +539,10 @@ cdef int on_begin_frame(void *handle, const frame_t *frame, Session session) exc
             raise ProtocolError("too many CONTINUATION frames")
     elif frame.type == HEADERS:
         session.continuations = 0
-        session.useful_frames += 1
+        session.control_frames += 1  # until `on_begin_headers` shows that the library does not discard it
     elif frame.type == RST_STREAM:
         session.resets += 1
-    elif frame.type != DATA or not (frame.length or frame.flags & END_STREAM):
+    elif frame.type != DATA or frame.flags & PADDED or not (frame.length or frame.flags & END_STREAM):
         session.control_frames += 1
     return 0
 
@@ -548,6 +550,8 @@ cdef int on_begin_frame(void *handle, const frame_t *frame, Session session) exc
 cdef int on_begin_headers(void *handle, const frame_t *frame, Session session) except -902:
     if frame.type != HEADERS:
         raise ProtocolError("server push is not supported")
+    session.control_frames -= 1
+    session.useful_frames += 1
     drop(&session.block, session.block.size)
     session.block_cost, session.timeout_s = 0, INFINITY
     if session.is_server and frame.stream_id not in session.streams:
@@ -626,21 +630,27 @@ cdef int on_frame(void *handle, const frame_t *frame, Session session) except -9
         if stream is None:
             return 0
         if frame.type == HEADERS:
-            end_headers(session, stream)
+            end_headers(session, stream, frame.flags & END_STREAM)
         stream.is_ended = frame.flags & END_STREAM
         if stream.headers is not None:
             stream.touch()
     return 0
 
 
-cdef int end_headers(Session session, Stream stream) except -1:
+cdef int end_headers(Session session, Stream stream, bint is_last) except -1:
     block = peek(&session.block, 0, session.block.size)
     drop(&session.block, session.block.size)
     stream.is_oversized |= session.block_cost > session.metadata_bytes_max
     if stream.headers is not None:
-        stream.trailers = block
+        if not is_last:  # RFC 9113, 8.1
+            stream.reset(PROTOCOL_ERROR)
+        elif not session.is_server:
+            stream.trailers = block
         return 0
     stream.headers = block
+    cdef size_t cost = 2 * min(session.block_cost, session.metadata_bytes_max)  # the block and its parsed form
+    stream.overhead += cost
+    session.held_bytes += cost
     if session.is_server:
         stream.deadline_s = session.now_s + session.timeout_s
         session.deadline_s = min(session.deadline_s, stream.deadline_s)
@@ -682,6 +692,7 @@ cdef int on_sent(void *handle, const frame_t *frame, Session session) except -90
     elif frame.type == DATA or frame.type == HEADERS:
         session.useful_frames += 1
         if session.is_server and frame.flags & END_STREAM:
+            session.completed_streams += 1
             stream = session.streams.get(frame.stream_id)
             if stream is not None and not stream.is_ended:  # RFC 9113, 8.1: the rest of the request is not needed
                 check(nghttp2_submit_rst_stream(handle, 0, frame.stream_id, NO_ERROR))

@@ -7,6 +7,7 @@ import contextvars
 import inspect
 import traceback
 from collections.abc import Iterable, Mapping
+from contextlib import aclosing
 from typing import Any, NoReturn
 
 import grpc
@@ -15,7 +16,7 @@ import structlog
 
 from kvraft.transport import compression, fields
 from kvraft.transport.connection import Connection
-from kvraft.transport.fields import Metadata, StatusError
+from kvraft.transport.fields import Metadata, Pair, StatusError
 from kvraft.transport.messages import EOF, Messages
 from kvraft.transport.nghttp2 import Fields, Stream
 from kvraft.transport.request_head import RequestHead
@@ -53,7 +54,7 @@ class ServerCall(Messages):
         self._response_encoding = compression.IDENTITY
         self._is_next_plain = self._has_headers = self._has_status = False
         self._code, self._details = grpc.StatusCode.OK, ""
-        self._trailers: Metadata = ()
+        self._trailers: tuple[Pair, ...] = ()
         self._task: asyncio.Task[None] | None = None
 
     def start(self, connection: Connection, stream: Stream, handler: Any) -> asyncio.Task[None]:
@@ -86,8 +87,9 @@ class ServerCall(Messages):
         )
         result = behavior(request, self)
         if inspect.isasyncgen(result):
-            async for response in result:
-                await self.write(response)
+            async with aclosing(result):
+                async for response in result:
+                    await self.write(response)
             return
         response = await result
         if not handler.response_streaming and self._code is grpc.StatusCode.OK:
@@ -136,8 +138,8 @@ class ServerCall(Messages):
     def _send_headers(self, metadata: Metadata) -> None:
         if self._has_headers:
             return
-        self._has_headers = True
         extra = list(fields.encode_metadata(metadata))
+        self._has_headers = True
         if self._response_encoding != compression.IDENTITY:
             extra.append((b"grpc-encoding", self._response_encoding))
         headers = Fields((*fields.RESPONSE_PAIRS, *extra)) if extra else fields.RESPONSE_HEADERS
@@ -146,12 +148,11 @@ class ServerCall(Messages):
     def _finish(self) -> None:
         if self._stream.is_finished:
             return
-        if not self._has_headers:
-            trailers = fields.status_only(self._code, self._details, self._trailers)
-        elif self._code is grpc.StatusCode.OK and not self._trailers:
+        if self._has_headers and self._code is grpc.StatusCode.OK and not self._trailers:
             trailers = fields.OK_TRAILERS
         else:
-            trailers = Fields(fields.encode_status(self._code, self._details, self._trailers))
+            headers = () if self._has_headers else fields.RESPONSE_PAIRS
+            trailers = Fields((*headers, *fields.encode_status(self._code, self._details), *self._trailers))
         self._has_status = True
         self._stream.finish(trailers)
         self._connection.flush_soon()
@@ -186,7 +187,9 @@ class ServerCall(Messages):
         self._connection.flush_soon()
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailers: Metadata = ()) -> NoReturn:
-        self._code, self._details, self._trailers = code, details, trailers or self._trailers
+        if trailers:
+            self.set_trailing_metadata(trailers)
+        self._code, self._details = code, details
         self._finish()
         raise grpc.aio.AbortError
 
@@ -197,7 +200,8 @@ class ServerCall(Messages):
         self._details = details
 
     def set_trailing_metadata(self, metadata: Metadata) -> None:
-        self._trailers = metadata
+        """Raises ValueError for invalid metadata, while the call can still fail with a status."""
+        self._trailers = tuple(fields.encode_metadata(metadata))
 
     def set_compression(self, algorithm: grpc.Compression) -> None:
         """Compresses the responses if the client accepts the algorithm. Must precede the headers."""

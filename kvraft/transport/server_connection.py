@@ -58,6 +58,7 @@ class ServerConnection(Connection):
     def __init__(self, port: Port, tls: Tls | None) -> None:
         super().__init__(port.limits, tls, is_server=True)
         self._port = port
+        self._small_bytes = min(SMALL_MESSAGE_BYTES, port.limits.message_bytes_max)
         self.peer = ""
         self.held_bytes = 0
         """As last reported to the server."""
@@ -95,7 +96,7 @@ class ServerConnection(Connection):
     # --- new calls ----------------------------------------------------------------------------
 
     def _dispatch(self, streams: Sequence[Stream]) -> None:
-        heads, incomplete = self._port.heads, self._incomplete
+        heads, incomplete, small_bytes = self._port.heads, self._incomplete, self._small_bytes
         complete: dict[RequestHead, list[tuple[Stream, bytes]]] = {}
         for stream in streams:
             if (owner := stream.owner) is not None:
@@ -106,14 +107,14 @@ class ServerConnection(Connection):
             head = heads[block]
             if head.unary_handler is None or stream.is_oversized:
                 self.start_task(stream, head)
-            elif (request := stream.only_message(SMALL_MESSAGE_BYTES)) is not None:
+            elif (request := stream.only_message(small_bytes)) is not None:
                 if incomplete:
                     incomplete.pop(stream, None)
                 if head in complete:
                     complete[head].append((stream, request))
                 else:
                     complete[head] = [(stream, request)]
-            elif stream.is_ended or stream.next_size > SMALL_MESSAGE_BYTES:
+            elif stream.is_ended or stream.next_size > small_bytes:
                 self.start_task(stream, head)
             else:
                 self._await_body(stream, head)

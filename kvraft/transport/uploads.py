@@ -18,12 +18,13 @@ class Reader(Protocol):
 class Uploads:
     """The large messages that one connection is receiving."""
 
-    __slots__ = ("_admitted", "_free_bytes", "_waiting")
+    __slots__ = ("_admitted", "_free_bytes", "_is_admitting", "_waiting")
 
     def __init__(self, bytes_max: int) -> None:
         self._free_bytes = bytes_max
         self._admitted: dict[Reader, int] = {}
         self._waiting: dict[Reader, int] = {}
+        self._is_admitting = False
 
     def admit(self, reader: Reader, size_bytes: int) -> bool:
         """Returns whether the message may be received. If not, `reader.on_change` is called when it may."""
@@ -40,6 +41,17 @@ class Uploads:
         """Notes that the reader has its message, or no longer waits for it."""
         self._waiting.pop(reader, None)
         self._free_bytes += self._admitted.pop(reader, 0)
+        if (
+            self._is_admitting
+        ):  # an admitted reader is closed too; recursing for each would overflow the stack
+            return
+        self._is_admitting = True
+        try:
+            self._admit_waiting()
+        finally:
+            self._is_admitting = False
+
+    def _admit_waiting(self) -> None:
         while self._waiting:
             first, size_bytes = next(iter(self._waiting.items()))
             if not self._fits(size_bytes):
