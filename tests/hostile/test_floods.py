@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.harness import Cluster
+from tests.fakes.servers import needs_nghttp2
 from tests.hostile.floods import FLOODS
 from tests.hostile.neighbour import measure
 
@@ -22,13 +23,21 @@ def runner() -> Iterator[asyncio.Runner]:
         yield runner
 
 
-@pytest.fixture(scope="module")
-def cluster(runner: asyncio.Runner, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param("nghttp2", marks=needs_nghttp2), pytest.param("grpcio", marks=pytest.mark.nightly)],
+)
+def cluster(
+    request: pytest.FixtureRequest, runner: asyncio.Runner, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Cluster]:
     """One for all floods: what one leaves behind, the next finds."""
-    cluster = Cluster(tmp_path_factory.mktemp("nodes"))
+    cluster = Cluster(tmp_path_factory.mktemp("nodes"), flags=[f"--transport={request.param}"])
     runner.run(cluster.__aenter__())
-    yield cluster
-    runner.run(cluster.__aexit__(None, None, None))
+    try:
+        assert {each.transport for each in runner.run(cluster.statuses())} == {request.param}
+        yield cluster
+    finally:
+        runner.run(cluster.__aexit__(None, None, None))
 
 
 @pytest.mark.parametrize("name", FLOODS)
