@@ -146,7 +146,7 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 .PHONY: clients
 clients: install ## Test the client libraries, examples and etcd clients for each installed language
 	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope tests/clients \
-		tests/cluster/test_etcd.py tests/cluster/test_load_generator.py
+		tests/cluster/test_etcd.py tests/cluster/test_load_generator.py tests/interop
 
 SEEDS ?= 1..300
 
@@ -185,6 +185,14 @@ QUEUES ?= 10000
 restore-drill: install ## Back up a cluster under load, destroy it, restore it and verify it (KEYS=100000 QUEUES=10000)
 	@$(BIN)/python -m tests.cluster.restore_drill $(KEYS) $(QUEUES)
 
+$(VENV)/.installed-fuzz: $(VENV)/.installed
+	@$(PIP_INSTALL) '.[fuzz]'
+	@touch $@
+
+.PHONY: fuzz
+fuzz: install $(VENV)/.installed-fuzz ## Fuzz the nghttp2 transport with AddressSanitizer and UBSan (needs GCC; FUZZ_SECONDS=300)
+	@$(BIN)/python -m tests.hostile.fuzz $(FUZZ_SECONDS)
+
 .PHONY: soak
 soak: install ## Check that a node's memory stays flat under load, cancellations and kills (SOAK_MINUTES=30)
 	@$(BIN)/python -m tests.cluster.soak $(SOAK_MINUTES)
@@ -193,6 +201,7 @@ MINUTES ?= 60
 
 .PHONY: nightly
 nightly: install ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
+	@$(MAKE) --no-print-directory $(VENV)/.installed-fuzz || true
 	@$(BIN)/python -m tests.nightly $(MINUTES)
 	@KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(MAKE) --no-print-directory test clients
 

@@ -58,6 +58,7 @@ def _outcomes(budget_s: float) -> Iterator[Outcome]:
     yield _repeat("crash points", 0, lambda _: ["tests.crashpoints"])
     yield _repeat("power cuts", 0, lambda _: ["tests.powerloss"])
     yield _repeat("restore drill", 0, lambda _: ["tests.cluster.restore_drill"])
+    yield _repeat("transport fuzzing", 0, lambda seed: ["tests.hostile.fuzz", "300", str(seed)])
     yield _repeat("memory soak", 0, lambda _: ["tests.cluster.soak"])
     yield _repeat("etcd's clients", 0, lambda _: ["pytest", "-q", "tests/cluster/etcd_clients.py"])
     yield _repeat("client libraries", 0, lambda _: ["tests.clients"])
