@@ -27,14 +27,14 @@ IN_CHILD = "--sanitized"
 
 
 def build() -> None:
-    source, hooks = DIRECTORY / "nghttp2.c", DIRECTORY / "coverage.o"
+    source, compiled, hooks = (DIRECTORY / name for name in ("nghttp2.c", "nghttp2.o", "coverage.o"))
     binding = ROOT / "kvraft" / "transport" / "nghttp2.pyx"
     coverage = Path(__file__).with_name("fuzz_coverage.c")
     if BINARY.exists() and BINARY.stat().st_mtime > max(each.stat().st_mtime for each in (binding, coverage)):
         return
     flags = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all", "-fsanitize-coverage=trace-pc"]
     flags += [
-        "-shared",
+        "-c",
         "-fPIC",
         "-O1",
         "-g",
@@ -45,20 +45,17 @@ def build() -> None:
     for command in (
         [sys.executable, "-m", "cython", f"--module-name={MODULE}", binding, "-o", source],
         ["gcc", "-c", "-fPIC", "-O2", coverage, "-o", hooks],
-        ["gcc", *flags, source, hooks, "-o", BINARY, "-l:libnghttp2.so.14"],
+        ["gcc", *flags, source, "-o", compiled],
+        # GCC's sanitizer libraries are not linked, because Atheris provides its own.
+        ["gcc", "-shared", compiled, hooks, "-o", BINARY, "-l:libnghttp2.so.14"],
     ):
         subprocess.run(command, check=True)
-
-
-def library(name: str) -> str:
-    return subprocess.check_output(["gcc", f"-print-file-name={name}"], text=True).strip()
 
 
 def fuzz(arguments: list[str]) -> None:
     """Runs in the process that has the sanitizers' runtime."""
     import atheris
     import structlog
-    from atheris import core_with_libfuzzer
 
     spec = importlib.util.spec_from_file_location(MODULE, BINARY)
     sys.modules[MODULE] = importlib.util.module_from_spec(spec)
@@ -66,7 +63,7 @@ def fuzz(arguments: list[str]) -> None:
     with atheris.instrument_imports(include=["kvraft.transport"], enable_loader_override=False):
         from tests.unit.transport import fuzzing
     assert fuzzing.Session is sys.modules[MODULE].Session
-    engine = ctypes.CDLL(core_with_libfuzzer.__file__)
+    engine = ctypes.CDLL(None)
     ctypes.CDLL(str(BINARY)).register_counters(
         engine["__sanitizer_cov_8bit_counters_init"], engine["__sanitizer_cov_pcs_init"]
     )
@@ -81,7 +78,7 @@ def fuzz(arguments: list[str]) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    if importlib.util.find_spec("atheris") is None:
+    if (atheris := importlib.util.find_spec("atheris")) is None:
         print("SKIPPED: atheris is not installed; run `make fuzz`", file=sys.stderr)
         return 0
     corpus = DIRECTORY / "corpus"
@@ -107,9 +104,9 @@ def main(arguments: list[str]) -> int:
     environment = {
         **os.environ,
         "PYTHONMALLOC": "malloc",
-        # AddressSanitizer intercepts C++ exceptions, so the C++ library must be loaded from the start.
-        "LD_PRELOAD": f"{library('libasan.so')} {library('libstdc++.so')}",
-        "ASAN_OPTIONS": "detect_leaks=0:abort_on_error=1",  # the interpreter does not free everything
+        "LD_PRELOAD": str(Path(atheris.origin).parents[1] / "asan_with_fuzzer.so"),
+        # The interpreter does not free everything at exit, and long allocation traces are slow.
+        "ASAN_OPTIONS": "detect_leaks=0:abort_on_error=1:malloc_context_size=4",
         "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
     }
     command = [sys.executable, "-m", __spec__.name, IN_CHILD, *arguments]
