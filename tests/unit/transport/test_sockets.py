@@ -16,13 +16,29 @@ from grpc import StatusCode
 
 from kvraft.tls.files import Pem
 from kvraft.tls.peer_names import ALTERNATIVE_NAMES
+from kvraft.transport import connection, server_connection
 from kvraft.transport.channel import Channel
 from kvraft.transport.listeners import peer_name, split_address
 from tests.certificates import CLIENT, SERVER, issue
-from tests.unit.transport.simulated import LIMITS, serving, status_of
+from tests.hostile.http2 import PREFACE, message
+from tests.unit.transport.simulated import (
+    INITIAL_WINDOW,
+    LIMITS,
+    Peer,
+    serving,
+    settings,
+    status_of,
+    window_update,
+)
 
 USES_SOCKETS = True
 CA, OTHER_CA = issue(None, ca_name="ca"), issue(None, ca_name="other")
+
+
+@pytest.fixture(autouse=True)
+def _patient_close(monkeypatch):
+    """A stalled test process must not lose the alert that explains a failed handshake."""
+    monkeypatch.setattr(connection, "LINGER_S", 60)
 
 
 def pem(issuer=CA, *, trusts=CA, **options) -> Pem:
@@ -191,6 +207,32 @@ async def test_an_address_in_use_is_an_error(tmp_path):
         for taken in (address, f"unix:{tmp_path}/file"):
             with pytest.raises(OSError, match=r"in use|too long"):
                 second.server.add_insecure_port(taken)
+
+
+async def test_a_graceful_close_waits_for_the_send_queue_of_the_kernel(monkeypatch):
+    monkeypatch.setattr(connection, "LINGER_S", 0.01)
+    monkeypatch.setattr(connection, "LINGER_ROUNDS", 10_000)
+    monkeypatch.setattr(server_connection, "GOAWAY_WAIT_S", 0.01)
+    peer = Peer(PREFACE + settings({INITIAL_WINDOW: 1 << 30}) + window_update(0, 1 << 30))
+    async with listening() as (port, address):
+        await asyncio.get_running_loop().create_connection(lambda: peer, *split_address(address))
+        await peer.call("Hold", message(b""))
+        await until(lambda: port.service.held)
+        peer.socket.pause_reading()
+        calls, stream = port.service.held[0]
+        calls.respond(stream, bytes(1 << 20))
+        stopping = asyncio.create_task(port.server.stop(60))
+        await asyncio.sleep(0.2)
+        peer.write(window_update(0, 1))  # resets a socket that was closed
+        peer.socket.resume_reading()
+        await stopping
+        await until(lambda: peer.is_closed)
+    assert (peer.streams[1].code, len(peer.streams[1].data)) == (StatusCode.OK, 5 + (1 << 20))
+
+
+async def until(condition) -> None:
+    while not condition():  # noqa: ASYNC110
+        await asyncio.sleep(0.005)
 
 
 @pytest.mark.parametrize("client", ["grpcio", "nghttp2"])
