@@ -14,7 +14,7 @@ from kvraft.peers import convert
 from kvraft.peers.snapshots import RowsChecksum
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.log import read_identity
-from tests.cluster.harness import Cluster
+from tests.cluster.harness import PATIENCE_S, Cluster
 
 ANSWER_TIMEOUT_S = 0.5
 
@@ -32,7 +32,7 @@ class Forger:
         statuses = await cluster.statuses()
         return cls(cluster, statuses[0].header.cluster_id)
 
-    def _envelope(self, sender: int, target: int) -> raft_pb2.Envelope:
+    def envelope(self, sender: int, target: int) -> raft_pb2.Envelope:
         """In the name of a member, whose data directory it knows."""
         identity = read_identity(self._cluster.data_directory(sender) / "log")
         return raft_pb2.Envelope(
@@ -48,7 +48,7 @@ class Forger:
         return grpc.aio.insecure_channel(address, options=[("grpc.use_local_subchannel_pool", 1)])
 
     async def vote(self, sender: int, target: int, **fields: Any) -> grpc.StatusCode:
-        request = raft_pb2.RequestVoteRequest(envelope=self._envelope(sender, target), **fields)
+        request = raft_pb2.RequestVoteRequest(envelope=self.envelope(sender, target), **fields)
         async with self._channel(target) as channel:
             call = raft_pb2_grpc.RaftServiceStub(channel).RequestVote(request, timeout=ANSWER_TIMEOUT_S)
             return await call.code()
@@ -57,7 +57,7 @@ class Forger:
         self, sender: int, target: int, *frames: raft_pb2.AppendEntriesRequest
     ) -> list[raft_pb2.AppendEntriesResponse]:
         """The answers that came within a while."""
-        first = raft_pb2.AppendEntriesRequest(envelope=self._envelope(sender, target))
+        first = raft_pb2.AppendEntriesRequest(envelope=self.envelope(sender, target))
         async with self._channel(target) as channel:
             stub = raft_pb2_grpc.RaftServiceStub(channel)
             return await _answers(stub.AppendEntries(_frames(first, frames), timeout=ANSWER_TIMEOUT_S))
@@ -65,10 +65,14 @@ class Forger:
     async def forward(
         self, sender: int, target: int, *frames: raft_pb2.ForwardRequest
     ) -> list[raft_pb2.ForwardResponse]:
-        first = raft_pb2.ForwardRequest(envelope=self._envelope(sender, target))
+        """Returns one response per frame. Stop the sender first, or its own stream replaces this one."""
+        first = raft_pb2.ForwardRequest(envelope=self.envelope(sender, target))
         async with self._channel(target) as channel:
             stub = raft_pb2_grpc.RaftServiceStub(channel)
-            return await _answers(stub.Forward(_frames(first, frames), timeout=ANSWER_TIMEOUT_S))
+            call = stub.Forward(timeout=PATIENCE_S)
+            for frame in (first, *frames):
+                await call.write(frame)
+            return [await call.read() for _ in frames]
 
     async def snapshot(
         self, sender: int, target: int, *, term: int, index: int, of_term: int
@@ -76,7 +80,7 @@ class Forger:
         """An empty state, whose digest and checksum are right."""
         request = raft_pb2.InstallSnapshotRequest
         header = request.Header(
-            envelope=self._envelope(sender, target),
+            envelope=self.envelope(sender, target),
             term=term,
             last_included_index=index,
             last_included_term=of_term,

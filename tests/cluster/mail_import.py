@@ -138,7 +138,7 @@ async def _read(inbox: Inbox, client: Client) -> None:
     await client.sessions.register_device(inbox.user_id, DEVICE)
     careful = inbox.is_taken_over
     try:
-        async for message in client.messages.receive(inbox.user_id, DEVICE):
+        async for message in client.messages.receive(inbox.user_id, DEVICE, ttl_s=PATIENCE_S):
             message_id = message.message.message_id
             if careful:
                 if inbox.in_doubt != message_id:
@@ -162,6 +162,8 @@ async def _take_over(connected: list[Inbox], clients: list[Client]) -> int:
         number = connected.index(inbox)
 
         async def has_read(inbox: Inbox = inbox) -> bool:
+            if inbox.task is not None and inbox.task.done():
+                inbox.task.result()
             return 3 * len(inbox.acknowledged) >= len(inbox.expected)
 
         await eventually(has_read, f"a third of {inbox.user_id}", PATIENCE_S)

@@ -114,11 +114,13 @@ def test_what_is_no_command_is_not_proposed(tmp_path: Path) -> None:
             follower = next(each for each in cluster.node_ids if each != leader)
             term = (await cluster.statuses(leader))[0].header.term
             long_key = command_pb2.Command(put={"key": b"k" * 2_000}).SerializeToString()
+            await cluster.kill(follower)
             for command in (b"", b"\xff\xff\xff", long_key):
                 group = raft_pb2.ForwardRequest.Group(group_id=1, term=term, commands=[command])
                 (answer,) = await forger.forward(follower, leader, raft_pb2.ForwardRequest(group=group))
                 assert answer.refused.reason == raft_pb2.REFUSAL_REASON_INVALID
             await _names(cluster, leader, follower)
+            cluster.start(follower)
             await _serves_and_starts_again(cluster, client)
 
     asyncio.run(story())

@@ -70,6 +70,18 @@ async def fill(client: Client, prefix: bytes) -> list[bytes]:
     raise AssertionError("the disk never becomes full")
 
 
+async def refill(client: Client, prefix: bytes, *, more_than: int) -> list[bytes]:
+    """Like `fill`, but continues after a refusal: a flush can use the free space temporarily."""
+    keys: list[bytes] = []
+
+    async def is_enough() -> bool:
+        keys.extend(await fill(client, b"%s-%d" % (prefix, len(keys))))
+        return len(keys) > more_than
+
+    await eventually(is_enough, "the space of the deleted keys is reused")
+    return keys
+
+
 async def writes_resume(client: Client) -> None:
     """On every node: as long as one that applies or measures later is full, all refuse."""
 
@@ -125,10 +137,8 @@ def test_a_full_disk_takes_deletes_and_then_writes_again_with_no_operator(disks:
                 for key in gone:
                     assert (await client.kv.delete(key)).deleted
                 await writes_resume(client)
-                more = await fill(client, b"turn%d" % turn)
                 # Some of it is still in the log, in the history, or between two rows.
-                assert len(more) > len(gone) // 10, "what was deleted left no room"
-                keys += more
+                keys += await refill(client, b"turn%d" % turn, more_than=len(gone) // 10)
             await assert_kept(cluster, keys)
             for path in map(cluster.data_directory, cluster.node_ids):
                 assert free_bytes(path) > 2 * MIB, "the reserve was eaten up"

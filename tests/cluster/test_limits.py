@@ -16,6 +16,7 @@ from kvraft.node import levels
 from kvraft.peers import convert
 from kvraft.testing import LocalCluster
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
+from tests.cluster.forger import Forger
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually
 
 
@@ -111,7 +112,7 @@ def test_a_frame_no_correct_leader_sends_is_refused_and_the_node_goes_on(tmp_pat
                 entries=[raft_pb2.LogEntry(index=7, term=1, kind=raft_pb2.LOG_ENTRY_KIND_COMMAND)],
             )
             frames = [
-                raft_pb2.AppendEntriesRequest(envelope=_envelope(status.header.cluster_id, other, victim)),
+                raft_pb2.AppendEntriesRequest(envelope=(await Forger.of(cluster)).envelope(other, victim)),
                 raft_pb2.AppendEntriesRequest(term=status.header.term, append=gap),
             ]
             address = cluster.members[victim].peer_address

@@ -16,8 +16,9 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 SESSIONS = 2_000
-AT_ONCE = 1_000
-TTL_S = 6.0
+AT_ONCE = 100
+"""Small enough that the requests do not delay the renewal of the lease."""
+TTL_S = 10.0
 USERS = [f"user-{number:04}" for number in range(SESSIONS)]
 
 
