@@ -122,6 +122,8 @@ test-fallback: install ## Run the contract, limit and security tests on nodes as
 		--numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(FALLBACK_TESTS)
 
 NEWEST := 3.14
+# `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
+COMPILED := $(addprefix tests/unit/,machine storage node/deliveries rpc/users)
 
 .PHONY: test-newest
 test-newest: ## Run the unit tests on the newest Python (from conda-forge if not installed)
@@ -134,7 +136,9 @@ test-newest: ## Run the unit tests on the newest Python (from conda-forge if not
 	test -x $(VENV)/newest/bin/python || $$python -m venv $(VENV)/newest; \
 	KVRAFT_COMPILE=0 $(VENV)/newest/bin/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'; \
 	CFLAGS=-O0 $(VENV)/newest/bin/python deploy/extensions.py; \
-	$(VENV)/newest/bin/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal tests/unit
+	pytest=($(VENV)/newest/bin/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal); \
+	KVRAFT_TEST_COMPILED=1 "$${pytest[@]}" $(COMPILED); \
+	"$${pytest[@]}" tests/unit $(COMPILED:%=--ignore=%)
 
 .PHONY: test-oldest
 test-oldest: install ## Run the kvctl and storage tests on the oldest supported dependencies
@@ -281,6 +285,11 @@ bench-flush: install ## Measure put latency while the nodes flush 1,000,000 rows
 .PHONY: bench-cost
 bench-cost: install ## Measure CPU time, context switches, system calls and disk writes per operation
 	@mkdir -p dist && $(BIN)/python -m bench.cost --json dist/cost.json
+
+.PHONY: bench-cpu
+bench-cpu: install ## Measure the CPU time of each stage of put, send, deliver and acknowledge, compiled and interpreted
+	$(BIN)/python -m bench.cpu
+	KVRAFT_PURE_PYTHON=1 $(BIN)/python -m bench.cpu
 
 .PHONY: bench-hostile
 bench-hostile: install ## Measure the effect of request floods on a node and its other clients

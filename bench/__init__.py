@@ -5,6 +5,7 @@ generator       the load of it, in Go
 latency         `make bench-latency`: messages from end to end, and through the death of the leader
 idle            `make bench-idle`: a gateway before which thousands of browsers wait
 cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
+cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
 failover        `make bench-failover`: from the death of a leader to the next write
 flush           `make bench-flush`: a put while the state is written to its files
 scale           `make scale`: what grows with the number of users

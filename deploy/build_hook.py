@@ -15,7 +15,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 COMMIT = "kvraft/commit.txt"
 BUILDER = "deploy/extensions.py"
-CYTHON = "cython>=3.1,<4"
+CYTHON = "cython>=3.3,<4"
 
 
 class BuildHook(BuildHookInterface[Any]):

@@ -36,6 +36,7 @@ LIBRARIES = {"kvraft.transport.nghttp2": ["-l:libnghttp2.so.14"]}
 MODULE_DIRECTIVES = (
     "annotation_typing=False",  # C types come only from the .pxd files
     "overflowcheck=True",  # C arithmetic raises instead of wrapping around
+    "nonecheck=True",  # using None as an object raises instead of crashing
     "auto_pickle=False",
     "binding=False",
 )

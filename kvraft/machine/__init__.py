@@ -23,6 +23,7 @@ Modules:
     caller                  caller identity and ownership checks
     results, answers        command results and their encoding
     send_result             the pre-encoded result of a send
+    plain, protowire        decodes and encodes the most frequent messages without protobuf objects
     features                the feature level of each behaviour change
     work                    deterministic cost accounting
     new_beginning           prepares the state of a restored or recovered cluster

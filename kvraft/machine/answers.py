@@ -111,7 +111,8 @@ def _fill_list(stored: command_pb2.StoredAnswer.List, answers: Sequence[Answer])
         if is_plain and run is not None and revision == last + 1:
             run.repeated, last = revision - first, revision
         elif isinstance(result, SendResult):
-            add(revision=revision, send=result.packed)
+            added = add()
+            added.revision, added.send = revision, result.packed
             run = None
         else:
             added = add()

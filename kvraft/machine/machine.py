@@ -23,7 +23,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands
+from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands, plain
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
 from kvraft.machine.errors import UnknownCommandError
@@ -41,8 +41,8 @@ from kvraft.machine.results import (
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
 from kvraft.machine.txn import txn
+from kvraft.machine.users import acknowledgements, due, sends
 from kvraft.machine.users import commands as user_data
-from kvraft.machine.users import due
 from kvraft.machine.users.auth import rights_changed
 from kvraft.machine.users.space import Touched, UserSpace
 from kvraft.machine.work import ENDLESS
@@ -82,6 +82,7 @@ class Machine:
         "_clients",
         "_level",
         "_memory_row",
+        "_migrated",
         "_state",
         "_work",
         "allowance",
@@ -97,6 +98,8 @@ class Machine:
         self.revision, self.clock_ms = read_memory(state)
         """`clock_ms`: replicated time, the highest stamp of any leader, ms since the Unix epoch."""
         self._memory_row = state.get(keys.MACHINE)
+        self._migrated = state.get(keys.MIGRATED)
+        """Only a migration writes this row, before any machine exists."""
         self._clients = Clients(state)
         self._caller = NOBODY
         """Whose command is executed."""
@@ -173,7 +176,9 @@ class Machine:
         if self._caller.rights_revision and rights_changed(self._state, self._caller):
             return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not remembered: it is to come again
         if command.HasField("list"):
-            answer = yield from self._execute_list(command.list, term)
+            answer = yield from self._execute_list(data, command.list, term)
+        elif (scanned := plain.of_command(data, 1)[0]) is not None:
+            answer = self._execute_plain(scanned)
         else:
             done = self._execute(command, term)
             answer = done if isinstance(done, Answer) else (yield from done)
@@ -194,25 +199,44 @@ class Machine:
             return b"", None
         return fingerprint, recall(command, fingerprint, clock_ms=self.clock_ms, revision=self.revision)
 
-    def _execute_list(self, commands: command_pb2.CommandList, term: int) -> Generator[None, None, Answer]:
+    def _execute_list(
+        self, data: bytes, commands: command_pb2.CommandList, term: int
+    ) -> Generator[None, None, Answer]:
         """Executes each command by itself. Once they have cost or answered what a list may, the rest is
         refused."""
         answers: list[Answer] = []
         left, answer_bytes_left = LIST_WORK_MAX, LIST_ANSWER_BYTES_MAX
-        for command in commands.commands:
+        parsed = commands.commands
+        for position, scanned in enumerate(plain.of_command(data, len(parsed))):
             if left <= 0 or answer_bytes_left <= 0:
                 answers.append(Answer(self.revision, Failed(Reason.TOO_MUCH_WORK, LIST_WORK_MAX)))
                 continue
             if self.allowance <= 0:
                 yield from self._pause()
             before = self._work
-            done = self._execute(command, term)
+            done = self._execute(parsed[position], term) if scanned is None else self._execute_plain(scanned)
             answer = done if isinstance(done, Answer) else (yield from done)
             answers.append(answer)
             left -= self._work - before
             if answer.result is not PLAIN_PUT:  # as most are
                 answer_bytes_left -= returned_bytes(answer.result)
         return Answer(self.revision, ListResult(tuple(answers)))
+
+    def _execute_plain(self, command: plain.Plain) -> Answer:
+        """Executes a command as `_execute` would."""
+        space = KvSpace(self._state, self.revision + 1, self._caller)
+        if isinstance(command, plain.Put):
+            space.put(command.key, command.value)
+            return self._finish(space, PLAIN_PUT, changed=False)
+        users = UserSpace(space, self.clock_ms, self.touched, self._level, self._migrated)
+        result: Result
+        if isinstance(command, plain.Outgoing):
+            result = sends.send_plain(users, command)
+        else:
+            response = acknowledgements.apply(users, command, [])
+            result = user_data.result_of(users, "acknowledge_messages", response)
+        space.work += users.work
+        return self._finish(space, result, changed=users.changed)
 
     def _execute(self, command: command_pb2.Command, term: int) -> Answer | Generator[None, None, Answer]:
         """Does a command, or what is left to do of one that goes in steps."""
@@ -223,7 +247,7 @@ class Machine:
             case "put":
                 result = kv.put(space, command.put)
             case "user_data":
-                users = UserSpace(space, self.clock_ms, self.touched, self._level)
+                users = UserSpace(space, self.clock_ms, self.touched, self._level, self._migrated)
                 done = user_data.apply(users, command.user_data)
                 if not isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._execute_in_steps(users, done)
@@ -315,7 +339,7 @@ class Machine:
         self.allowance -= work
         self._work += work
 
-    def _finish(self, space: KvSpace, result: Result, *, changed: bool) -> Answer:
+    def _finish(self, space: KvSpace, result: Result, changed: bool) -> Answer:
         """A command that changes something is given the next revision; one that changes nothing leaves the
         state as it is."""
         self._spend(space.work)

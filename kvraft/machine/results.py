@@ -167,12 +167,12 @@ def returned_bytes(result: Result | TxnOperationResult) -> int:
         case TxnResult(results=results):
             return sum(map(returned_bytes, results))
         case RangeResult(rows=rows):
-            return sum(len(key) + len(record.value) for key, record in rows)
+            return sum([len(key) + len(record.value) for key, record in rows])
         case _:
             return 0
 
 
-@dataclass(slots=True)
+@dataclass
 class Answer:
     """A command's result, and the revision the state had after it. (Not frozen: there is one for every
     command on every node, which would take four times as long to make.)"""

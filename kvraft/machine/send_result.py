@@ -9,6 +9,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 
+from kvraft.machine.protowire import Writer
 from kvraft.v1 import message_pb2
 
 # whether it is a duplicate, outcome, revision, when it was accepted, how many queues hold it; devices follow
@@ -17,20 +18,15 @@ _HEAD = struct.Struct("<?BQQI")
 _DEVICE = struct.Struct("<?QB")
 
 
-@dataclass(slots=True)
+@dataclass
 class SendResult:
     """Of a message that was accepted, now or before."""
 
     packed: bytes
 
-    @staticmethod
-    def of(outcome: int, revision: int, accept_ms: int, queued_devices: int) -> SendResult:
-        """Returns the answer to a new message, as yet without devices."""
-        return SendResult(_HEAD.pack(False, outcome, revision, accept_ms, queued_devices))
-
     def add_device(self, device_id: str, seq: int | None, user_id: str = "") -> None:
         """Adds the number that a device's queue gave to the message; None: it is full."""
-        names = f"{user_id}\0{device_id}".encode()
+        names = user_id.encode() + b"\0" + device_id.encode()
         self.packed += _DEVICE.pack(seq is None, seq or 0, len(names)) + names
 
     def again(self) -> SendResult:
@@ -40,6 +36,16 @@ class SendResult:
     @property
     def accept_ms(self) -> int:
         return int(_HEAD.unpack_from(self.packed)[3])
+
+    def write_for_sender(self, writer: Writer) -> int:
+        """Like `tell_sender`, but writes the fields of the SendMessageResponse in encoded form."""
+        is_duplicate, _, revision, accept_ms, _ = _HEAD.unpack_from(self.packed)
+        header = writer.begin(1)
+        writer.integer(5, revision)
+        writer.end(header)
+        writer.timestamp(2, accept_ms)
+        writer.integer(3, is_duplicate)
+        return int(revision)
 
     def tell_sender(self, response: message_pb2.SendMessageResponse) -> int:
         """Fills in what a sender may know, who must not find out whether they are blocked. Returns the
@@ -64,3 +70,8 @@ class SendResult:
                 user_id=member_id or user_id, device_id=device_id, seq=seq, queue_full=is_full
             )
         return self.tell_sender(response)
+
+
+def accepted(outcome: int, revision: int, accept_ms: int, queued_devices: int) -> SendResult:
+    """Returns the result of a new message, as yet without devices."""
+    return SendResult(_HEAD.pack(False, outcome, revision, accept_ms, queued_devices))

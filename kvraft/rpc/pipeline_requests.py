@@ -10,10 +10,13 @@ from kvraft.api.limits import (
     BATCH_KEYS_MAX,
     KEY_BYTES_MAX,
     LIST_WORK_MAX,
+    REQUEST_BYTES_MAX,
     VALUE_BYTES_MAX,
 )
 from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import plain
+from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.node.estimate import of_command, of_user_data
@@ -23,11 +26,11 @@ from kvraft.rpc.calls import CALL
 from kvraft.rpc.kv_requests import check_key
 from kvraft.rpc.redaction import visible_error
 from kvraft.rpc.rules import Write, check_count, check_request_size, invalid, within
-from kvraft.rpc.users import user_requests
+from kvraft.rpc.users import message_requests, user_requests
 from kvraft.rpc.users.message_responses import show_sent
 from kvraft.rpc.writes import TRANSLATIONS
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import kv_pb2, pipeline_pb2
+from kvraft.v1 import kv_pb2, message_pb2, pipeline_pb2
 from kvraft.wire.status import code_number
 
 RESPONSE_BYTES_MAX = 3 << 20
@@ -35,44 +38,128 @@ RESPONSE_BYTES_MAX = 3 << 20
 SMALL_ANSWER_BYTES = 200
 """An answer without values, of which a whole batch fits beside the others."""
 
-_PUT = operations()[kv_pb2.PutRequest]
+_PUT, _SEND = operations()[kv_pb2.PutRequest], operations()[message_pb2.SendMessageRequest]
+_SERVICE_VIEW = message_pb2.SEND_VIEW_SERVICE
 
 
 def write_command(batch: pipeline_pb2.WriteBatch, state: StateReader) -> tuple[Write, Sequence[int]]:
     """Returns the command of a whole batch, and the positions in it of what a full disk does not forbid;
     the hottest loop of the services. `state`: by which it is estimated how much work it is."""
     count = check_count("writes.commands", batch.commands, BATCH_COMMANDS_MAX)
-    check_request_size("writes.commands", batch)
-    command = command_pb2.Command()
-    rules.number(command, batch.request_id)
-    add = command.list.commands.add
-    freeing: list[int] = []
-    others = work = 0
-    for position, each in enumerate(batch.commands):
+    encoded = batch.SerializeToString()
+    if len(encoded) > REQUEST_BYTES_MAX:
+        check_request_size("writes.commands", batch)
+    number = command_pb2.Command()
+    rules.number(number, batch.request_id)
+    builder = _ListBuilder(batch, state)
+    for position, scanned in enumerate(plain.of_write_batch(encoded, count)):
+        builder.add(position, scanned)
+    if builder.puts:
+        gate.admit(_PUT, batch, CALL.get(), builder.puts)
+    if builder.sends:
+        gate.admit(_SEND, batch, CALL.get(), builder.sends)
+    command = builder.finish() + number.SerializeToString()
+    return Write(command, len(builder.freeing) < count, min(LIST_WORK_MAX, builder.work)), builder.freeing
+
+
+class _ListBuilder:
+    """Validates the commands of a batch and encodes them as a `Command.list`."""
+
+    def __init__(self, batch: pipeline_pb2.WriteBatch, state: StateReader) -> None:
+        self._commands = batch.commands
+        self._state = state
+        self._writer = Writer()
+        self._start = self._writer.begin(7)  # list
+        self._pending = command_pb2.CommandList()
+        """Commands that follow those in `_writer`."""
+        self._has_pending = False
+        self._checks_permissions = CALL.get().judgement is not None
+        self._send_work = 0
+        self.puts = self.sends = 0
+        """How many the caller still has to admit."""
+        self.work = 0
+        self.freeing: list[int] = []
+
+    def add(self, position: int, scanned: plain.Plain | None) -> None:
+        """Adds the next command. Raises RequestError."""
+        if isinstance(scanned, plain.Put) and _is_valid_put(scanned.key, scanned.value):
+            self._flush()
+            self._add_plain_put(scanned)
+        elif isinstance(scanned, plain.Outgoing) and message_requests.is_valid_plain(scanned):
+            self._flush()
+            self._add_plain_send(position, scanned)
+        else:
+            self._has_pending = True
+            self._add_any(position, self._pending.commands.add())
+
+    def finish(self) -> bytes:
+        """Returns the encoded field."""
+        self._flush()
+        self._writer.end(self._start)
+        return self._writer.take()
+
+    def _flush(self) -> None:
+        if self._has_pending:
+            self._writer.fields(self._pending.SerializeToString())
+            self._pending, self._has_pending = command_pb2.CommandList(), False
+
+    def _add_plain_put(self, put: plain.Put) -> None:
+        writer = self._writer
+        size = field_size(1, len(put.key)) + (field_size(2, len(put.value)) if put.value else 0)
+        writer.header(1, field_size(1, size))  # commands
+        writer.header(1, size)  # put
+        writer.data(1, put.key)
+        if put.value:
+            writer.data(2, put.value)
+        self.puts += 1
+        self.work += 1
+
+    def _add_plain_send(self, position: int, message: plain.Outgoing) -> None:
+        if self._checks_permissions:
+            try:
+                gate.admit_part(self._commands[position].user_data.send_message)
+            except RequestError as error:
+                raise within(f"writes.commands[{position}].user_data.send_message", error) from None
+        else:
+            self.sends += 1
+        if not self._send_work:  # the same for every message to a user
+            self._send_work = of_user_data(self._state, self._commands[position].user_data)
+        self.work += self._send_work
+        writer = self._writer
+        size = field_size(1, len(message.encoded)) + (2 if message.view else 0)
+        writer.header(1, field_size(14, field_size(30, size)))  # commands
+        writer.header(14, field_size(30, size))  # user_data
+        writer.header(30, size)  # send_message
+        writer.data(1, message.encoded)
+        writer.integer(7, message.view)
+
+    def _add_any(self, position: int, command: command_pb2.Command) -> None:
+        each = self._commands[position]
         kind = each.WhichOneof("command")
         if kind != "put":
-            others += 1
-            grows_state, its_work = _add(add(), position, kind, each, state)
+            grows_state, work = _add(command, position, kind, each, self._state)
             if not grows_state:
-                freeing.append(position)
-            work += its_work
-            continue
+                self.freeing.append(position)
+            self.work += work
+            return
         request = each.put
         key, value = request.key, request.value
-        if not 0 < len(key) <= KEY_BYTES_MAX or len(value) > VALUE_BYTES_MAX:
-            _add(add(), position, kind, each, state)  # says what is wrong
+        if not _is_valid_put(key, value):
+            _add(command, position, kind, each, self._state)  # says what is wrong
         if request.HasField("request_id"):
             _refuse_number(position, kind)
-        put = add().put
+        put = command.put
         put.key, put.value = key, value
         if request.lease_id:
             put.lease_id = request.lease_id
         if request.return_previous:
             put.return_previous = True
-    if others < count:
-        gate.admit(_PUT, batch, CALL.get(), count - others)
-    work = min(LIST_WORK_MAX, work + count - others)
-    return Write(command.SerializeToString(), len(freeing) < count, work), freeing
+        self.puts += 1
+        self.work += 1
+
+
+def _is_valid_put(key: bytes, value: bytes) -> bool:
+    return 0 < len(key) <= KEY_BYTES_MAX and len(value) <= VALUE_BYTES_MAX
 
 
 def _add(
@@ -113,25 +200,52 @@ def write_results(
     answers: Sequence[Answer],
 ) -> None:
     """Fills in the results of a batch that was applied."""
-    add = response.results.add
+    add, writer = response.results.add, Writer()
+    has_pending = False
     for position, answer in enumerate(answers):
         result = answer.result
+        if isinstance(result, SendResult) and commands[position].user_data.send_message.view != _SERVICE_VIEW:
+            _write_sent(writer, result)
+            has_pending = True
+            continue
+        if has_pending:
+            response.MergeFromString(writer.take())
+            has_pending = False
         if isinstance(result, PutResult) and result.previous is None:
-            add(revision=answer.revision)
-        elif isinstance(result, SendResult):
-            added, send = add(), commands[position].user_data.send_message
-            # A message that was sent before has the revision of the first time.
-            added.revision = show_sent(send, result, added.user_data.send_message)
-        elif isinstance(result, UserDataResult):
-            getattr(add(revision=answer.revision).user_data, result.kind).CopyFrom(result.response)
-        elif isinstance(result, Failed):
-            fill_error(add(revision=answer.revision).error, request_error(result))
+            add().revision = answer.revision
         else:
-            kind = commands[position].WhichOneof("command")
-            assert kind is not None
-            request = getattr(commands[position], kind)
-            told = TRANSLATIONS[type(request)].to_response(request, result)
-            getattr(add(revision=answer.revision), kind).CopyFrom(told)
+            _fill_result(add(), commands[position], answer)
+    if has_pending:
+        response.MergeFromString(writer.take())
+
+
+def _write_sent(writer: Writer, result: SendResult) -> None:
+    """Writes one of `PipelineResponse.results`."""
+    written = writer.begin(3)
+    user_data = writer.begin(11)
+    sent = writer.begin(30)  # send_message
+    revision = result.write_for_sender(writer)
+    writer.end(sent)
+    writer.end(user_data)
+    writer.integer(1, revision)  # a duplicate has the revision of the original
+    writer.end(written)
+
+
+def _fill_result(
+    written: pipeline_pb2.WriteResult, command: pipeline_pb2.WriteCommand, answer: Answer
+) -> None:
+    result, written.revision = answer.result, answer.revision
+    if isinstance(result, SendResult):
+        written.revision = show_sent(command.user_data.send_message, result, written.user_data.send_message)
+    elif isinstance(result, UserDataResult):
+        getattr(written.user_data, result.kind).CopyFrom(result.response)
+    elif isinstance(result, Failed):
+        fill_error(written.error, request_error(result))
+    else:
+        kind = command.WhichOneof("command")
+        assert kind is not None
+        request = getattr(command, kind)
+        getattr(written, kind).CopyFrom(TRANSLATIONS[type(request)].to_response(request, result))
 
 
 def fill_error(message: pipeline_pb2.PipelineError, error: RequestError) -> None:

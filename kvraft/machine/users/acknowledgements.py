@@ -7,7 +7,10 @@ to the very queue that was acknowledged.
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from kvraft.api.reasons import Reason
+from kvraft.machine.plain import Acknowledgement
 from kvraft.machine.results import Failed
 from kvraft.machine.users import dead_letters, keys, queues, receipts
 from kvraft.machine.users.functions import does
@@ -23,43 +26,62 @@ def acknowledge(
     space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest
 ) -> message_pb2.AcknowledgeMessagesResponse | Failed:
     """Deletes what is acknowledged, and counts failures of the first message."""
-    user_id, device_id = request.user_id, request.device_id
-    refused = _refused(space, user_id, device_id, request.epoch)
+    # Slices, because iterating over a repeated field ends with a costly IndexError.
+    acknowledgement = Acknowledgement(
+        request.user_id, request.device_id, request.epoch, request.through_seq, request.seqs[:]
+    )
+    return apply(space, acknowledgement, request.nacks[:])
+
+
+def apply(
+    space: UserSpace, acknowledgement: Acknowledgement, nacks: list[message_pb2.Nack]
+) -> message_pb2.AcknowledgeMessagesResponse | Failed:
+    """Like `acknowledge`, for a decoded request."""
+    user_id, device_id = acknowledgement.user_id, acknowledgement.device_id
+    refused = _refused(space, user_id, device_id, acknowledgement.epoch)
     if refused is not None:
         return refused
     queue = OpenQueue(space, user_id, device_id)
-    row, given = queue.row, queue.row.next_seq - 1
-    named = max(request.through_seq, *request.seqs, *(nack.seq for nack in request.nacks), 0)
-    if named > given:
+    row, through_seq, seqs = queue.row, acknowledgement.through_seq, acknowledgement.seqs
+    named = max(through_seq, *seqs, *[nack.seq for nack in nacks]) if seqs or nacks else through_seq
+    if named >= row.next_seq:
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(named))
     acknowledging = _Acknowledging(space, queue)
-    acknowledging.through(request.through_seq)
-    for seq in request.seqs:
+    acknowledging.through(through_seq)
+    for seq in seqs:
         acknowledging.one(seq)
     queue.settle()
     failures = dead = 0
-    for nack in request.nacks:
+    for nack in nacks:
         if dead_letters.is_suspect(queue, nack.seq):
             failures += 1
             dead += dead_letters.count_failure(space, queue, nack.reason)
     if acknowledging.count or failures:
         queue.close()
-    receipts.send(space, user_id, device_id, acknowledging.wanted)
-    return message_pb2.AcknowledgeMessagesResponse(
-        acknowledged=acknowledging.count, ack_floor=row.ack_floor, dead=dead
-    )
+    if acknowledging.wanted:
+        receipts.send(space, user_id, device_id, acknowledging.wanted)
+    response = message_pb2.AcknowledgeMessagesResponse()  # keyword arguments cost more than assignments
+    response.acknowledged, response.ack_floor = acknowledging.count, row.ack_floor
+    if dead:
+        response.dead = dead
+    return response
 
 
 def _refused(space: UserSpace, user_id: str, device_id: str, epoch: int) -> Failed | None:
     session = space.get(keys.session_key(user_id, device_id))
     if session is not None:
-        if session_pb2.Session.FromString(session).epoch != epoch:
+        if _epoch_of(session) != epoch:
             return Failed(Reason.SESSION_SUPERSEDED)
     elif epoch:
         return Failed(Reason.SESSION_SUPERSEDED)
     elif not has_device(space.state, user_id, device_id):
         return Failed(Reason.DEVICE_NOT_FOUND)
     return None
+
+
+@lru_cache(maxsize=8192)  # every acknowledgement reads its session, which rarely changes
+def _epoch_of(session: bytes) -> int:
+    return session_pb2.Session.FromString(session).epoch
 
 
 class _Acknowledging:
@@ -80,10 +102,11 @@ class _Acknowledging:
         seq = row.ack_floor + 1
         if through_seq < seq:
             return
-        while (found := queues.first_from(self._space.state, queue.key, seq, row.next_seq)) is not None:
-            if found[0] > through_seq:
+        while seq <= through_seq:
+            found = queues.first_from(self._space.state, queue.key, seq, row.next_seq)
+            if found is None or found[0] > through_seq:
                 break
-            self._acknowledge(*found)
+            self._acknowledge(found[0], found[1])
             seq = found[0] + 1
         queue.taken_through(through_seq)
 

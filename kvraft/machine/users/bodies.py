@@ -18,7 +18,7 @@ _REFERENCES = struct.Struct(">I")
 _ID_MAX = (1 << 64) - 1
 
 
-def add(space: UserSpace, owner: str, message: message_pb2.Message, references: int) -> int:
+def add(space: UserSpace, owner: str, message: bytes, references: int) -> int:
     """Writes a body that so many entries refer to; its id."""
     body_id = space.new_body_id()
     if body_id > _ID_MAX:
@@ -27,16 +27,21 @@ def add(space: UserSpace, owner: str, message: message_pb2.Message, references: 
         while space.get(keys.body_references_key(keys.body_key(owner, body_id))) is not None:
             body_id = body_id % _ID_MAX + 1
     body_key = keys.body_key(owner, body_id)
-    space.put(body_key, message.SerializeToString(deterministic=True), None)
+    space.put(body_key, message, None)
     space.put(keys.body_references_key(body_key), _REFERENCES.pack(references), None)
     return body_id
 
 
 def read(state: StateReader, owner: str, body_id: int) -> message_pb2.Message:
     """Returns the body; there are references to it."""
+    return message_pb2.Message.FromString(read_encoded(state, owner, body_id))
+
+
+def read_encoded(state: StateReader, owner: str, body_id: int) -> bytes:
+    """Returns the body as an encoded `Message`."""
     row = state.get(keys.body_key(owner, body_id))
     assert row is not None, f"an entry refers to body {body_id}, which is not there"
-    return message_pb2.Message.FromString(row)
+    return row
 
 
 def release(space: UserSpace, owner: str, body_id: int) -> None:

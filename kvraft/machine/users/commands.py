@@ -44,7 +44,7 @@ def apply(
     if isinstance(response, SendResult):
         return response
     if isinstance(response, (Message, Failed)):
-        return _result(space, kind, response)
+        return result_of(space, kind, response)
     return _in_steps(space, kind, response)
 
 
@@ -57,10 +57,11 @@ def _in_steps(
     space: UserSpace, kind: str, steps: Steps
 ) -> Generator[int, None, SendResult | UserDataResult | Failed]:
     response = yield from steps
-    return response if isinstance(response, SendResult) else _result(space, kind, response)
+    return response if isinstance(response, SendResult) else result_of(space, kind, response)
 
 
-def _result(space: UserSpace, kind: str, response: Message | Failed) -> UserDataResult | Failed:
+def result_of(space: UserSpace, kind: str, response: Message | Failed) -> UserDataResult | Failed:
+    """Returns the result of a command that returned `response`."""
     if isinstance(response, Failed):
         assert not space.changed, f"{kind} has changed something and failed"
         return response

@@ -83,7 +83,6 @@ _DUE_AT = struct.Struct(">QQ")
 _GENERATION = struct.Struct(">I")
 _U64_SLOT = struct.Struct(">QH")
 _SLOT = struct.Struct(">H")
-_SENT_KEY = struct.Struct(">cIH16s")
 _SENT_HASH = blake2b(digest_size=16)
 """Of nothing yet: a copy is made faster than a new one."""
 _SLOT_BYTES = 3
@@ -346,16 +345,20 @@ def sent_keys(
     """Returns the rows of a message that was sent to a user or group, in this generation and in the one
     before (in the first one, the same). The keys hold a digest, so that no id outlives its user in here, and
     rows are short."""
-    hashed = _SENT_HASH.copy()
-    hashed.update(f"{chr(kind)}{destination}\0{sender_id}\0{message_id}".encode())
-    slot, digest = zlib.crc32(destination.encode()) % SLOTS, hashed.digest()
-    before = generation and generation - 1
-    return _SENT_KEY.pack(_SENT, generation, slot, digest), _SENT_KEY.pack(_SENT, before, slot, digest)
+    name, ids, hashed = destination.encode(), f"{sender_id}\0{message_id}".encode(), _SENT_HASH.copy()
+    hashed.update(b"".join((_GROUP if kind == _GROUP[0] else _USER, name, _END, ids)))
+    suffix = _slot(name) + hashed.digest()
+    return _sent_prefix(generation) + suffix, _sent_prefix(generation and generation - 1) + suffix
+
+
+@lru_cache(maxsize=4)
+def _sent_prefix(generation: int) -> bytes:
+    return _SENT + _GENERATION.pack(generation)
 
 
 def sent_before(generation: int) -> tuple[bytes, bytes]:
     """Returns the memory of all generations before this one."""
-    return _SENT, _SENT + _GENERATION.pack(generation)
+    return _SENT, _sent_prefix(generation)
 
 
 def due_key(due_ms: int, user_id: str, device_id: str) -> bytes:

@@ -12,19 +12,21 @@ can tell what became of it. If an owner lay in another Raft group, this is where
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable
 
 from kvraft.api.limits import GROUPS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
+from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users import blocks, bodies, groups, keys
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
+from kvraft.machine.users.queues import size_of
 from kvraft.machine.users.recipients import Recipient, recipients
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
-from kvraft.v1 import group_pb2, message_pb2
+from kvraft.v1 import group_pb2
 
 BATCH_SIZE = 32
 """Members or queues that a group message handles between two chances to pause."""
@@ -41,14 +43,14 @@ Addressed = tuple[list[OpenQueue], list[OpenQueue], int]
 have room, but belong to users who do not want it."""
 
 
-def address(space: UserSpace, message: message_pb2.Message, size_bytes: int) -> Addressed | Failed:
+def address(space: UserSpace, message: Outgoing, size_bytes: int) -> Addressed | Failed:
     """Opens the queues of the user to whom a message of this size is sent."""
     to = recipients(space.state, message)
     return to if isinstance(to, Failed) else _open(space, to[0], size_bytes)
 
 
 def address_group(
-    space: UserSpace, message: message_pb2.Message, size_bytes: int
+    space: UserSpace, message: Outgoing, size_bytes: int
 ) -> Generator[int, None, Addressed | Failed]:
     """Opens the queues of a group's members, in steps (`functions.Steps`)."""
     to = recipients(space.state, message)
@@ -87,30 +89,30 @@ def _open(space: UserSpace, recipient: Recipient, size_bytes: int) -> Addressed:
 
 def new_entry(
     space: UserSpace,
-    message: message_pb2.Message,
+    message: Outgoing,
     queue_count: int,
-    *,
-    size_bytes: int,
-    expire_ms: int = 0,
-    due_ms: int = 0,
+    times: tuple[int, int] = (0, 0),
     collapse_key: str = "",
 ) -> EntryRow:
-    """Returns the entry of a message that will be put into `queue_count` queues, at least one. `expire_ms` 0:
-    it lives the default time. The message is stored inside the entry of a single queue, and once for
-    several."""
-    entry = EntryRow(size_bytes, space.revision, space.clock_ms, expire_ms, message.request_receipt)
+    """Returns the entry of a message that will be put into `queue_count` queues, at least one.
+
+    `times` are when it is due (0: now) and when it expires (0: after the default time). The message is stored
+    inside the entry of a single queue, and once for several.
+    """
+    due_ms, expire_ms = times
+    entry = EntryRow(size_of(message), space.revision, space.clock_ms, expire_ms, message.request_receipt)
     entry.collapse_key = collapse_key
     if not due_ms:
         give_life(entry, space.clock_ms)
     if queue_count == 1:
-        entry.message = message.SerializeToString(deterministic=True)
+        entry.message = message.encoded
     else:
         entry.body_owner = message.user_id  # none of a message to a group: several users share it
-        entry.body_id = bodies.add(space, entry.body_owner, message, queue_count)
+        entry.body_id = bodies.add(space, entry.body_owner, message.encoded, queue_count)
     return entry
 
 
-def enqueue(entry: EntryRow, into: Sequence[OpenQueue], due_ms: int = 0) -> list[int]:
+def enqueue(entry: EntryRow, into: list[OpenQueue], due_ms: int = 0) -> list[int]:
     """Puts an entry into queues that have room, and closes them. Returns its sequence number in each, or 0 if
     it waits until `due_ms`."""
     encoded = entry.encode()

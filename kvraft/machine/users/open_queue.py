@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 
 from kvraft.machine.users import bodies, collapse_keys, due_index, keys, queues, sequences
-from kvraft.machine.users.queue_rows import EntryRow, QueueRow
+from kvraft.machine.users.queue_rows import EntryRow, decode_entry, decode_queue
 from kvraft.machine.users.space import UserSpace
 
 DEFAULT_LIFE_MS = 30 * 24 * 60 * 60 * 1000
@@ -44,7 +44,7 @@ class OpenQueue:
         self.row = (
             sequences.new_queue(space.state, self.key)
             if self._previous is None
-            else QueueRow.decode(self._previous)
+            else decode_queue(self._previous)
         )
         self._took = False
         """Whether the first message may be another than `ack_floor` says."""
@@ -84,7 +84,7 @@ class OpenQueue:
 
     def unschedule(self, row_key: bytes, encoded: bytes) -> EntryRow:
         """Takes a scheduled message away. Its body keeps the reference."""
-        entry = EntryRow.decode(encoded)
+        entry = decode_entry(encoded)
         self._space.delete(row_key, encoded)
         self.row.scheduled -= 1
         self.row.scheduled_bytes -= entry.size_bytes
@@ -119,7 +119,7 @@ class OpenQueue:
         """Takes a message away, whose row holds `encoded`; the caller counts what for. Its body keeps the
         reference."""
         space, row = self._space, self.row
-        entry = EntryRow.decode(encoded)
+        entry = decode_entry(encoded)
         space.delete(keys.entry_key(self.key, seq), encoded)
         if entry.own_expiry:
             space.delete(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW)

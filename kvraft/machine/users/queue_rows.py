@@ -12,12 +12,16 @@ from dataclasses import dataclass
 # The fields in their order. Little-endian, and those that are mostly 0 last: zeros at the end are left out.
 _QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQ")
 _QUEUE_BYTES = _QUEUE.size
+_BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
+"""The first six fields. Sending and acknowledging leave the others at 0."""
+_BUSY_QUEUE_BYTES = _BUSY_QUEUE.size
+_PADDING = bytes(_BUSY_QUEUE_BYTES)
 # The numbers and flags in their order, and the lengths of the three texts; then these, then the message.
 _ENTRY = struct.Struct("<IQQQ??QQBBBH")
 _ENTRY_BYTES = _ENTRY.size
 
 
-@dataclass(slots=True)
+@dataclass
 class QueueRow:
     """How a queue stands; there is no row before its first message. Counters are those of `Queue`."""
 
@@ -66,10 +70,25 @@ class QueueRow:
     @staticmethod
     def decode(row: bytes) -> QueueRow:
         """Returns what a row says. Raises struct.error."""
-        return QueueRow(*_QUEUE.unpack(row.ljust(_QUEUE_BYTES, b"\0")))
+        return decode_queue(row)
 
     def encode(self) -> bytes:
         """Returns the row."""
+        if not (
+            (self.default_from_seq or self.expired or self.collapsed or self.dead or self.purged)
+            or (
+                self.scheduled
+                or self.scheduled_bytes
+                or self.dead_letters
+                or self.suspect_seq
+                or self.attempts
+            )
+            or (self.skipped or self.skipped_after_seq or self.skipped_through_seq)
+        ):
+            row = _BUSY_QUEUE.pack(
+                self.next_seq, self.due_ms, self.live, self.live_bytes, self.ack_floor, self.acked
+            )
+            return row.rstrip(b"\0")
         return _QUEUE.pack(
             self.next_seq,
             self.due_ms,
@@ -93,7 +112,15 @@ class QueueRow:
         ).rstrip(b"\0")
 
 
-@dataclass(slots=True)
+def decode_queue(row: bytes) -> QueueRow:
+    """`QueueRow.decode` as a function, which compiled code calls directly."""
+    if len(row) <= _BUSY_QUEUE_BYTES:
+        next_seq, due_ms, live, live_bytes, ack_floor, acked = _BUSY_QUEUE.unpack_from(row + _PADDING)
+        return QueueRow(next_seq, due_ms, live, live_bytes, ack_floor, acked)
+    return QueueRow(*_QUEUE.unpack(row.ljust(_QUEUE_BYTES, b"\0")))
+
+
+@dataclass
 class EntryRow:
     """A queued, scheduled or dead message. Times are replicated time."""
 
@@ -125,21 +152,13 @@ class EntryRow:
     @staticmethod
     def decode(row: bytes) -> EntryRow:
         """Returns what a row says. Raises struct.error, UnicodeDecodeError."""
-        *numbers, owner_bytes, key_bytes, reason_bytes = _ENTRY.unpack_from(row)
-        entry = EntryRow(*numbers)
-        key_at = _ENTRY_BYTES + owner_bytes
-        reason_at = key_at + key_bytes
-        message_at = reason_at + reason_bytes
-        if message_at > _ENTRY_BYTES:
-            entry.body_owner = row[_ENTRY_BYTES:key_at].decode()
-            entry.collapse_key = row[key_at:reason_at].decode()
-            entry.reason = row[reason_at:message_at].decode()
-        entry.message = row[message_at:]
-        return entry
+        return decode_entry(row)
 
     def encode(self) -> bytes:
         """Returns the row."""
-        owner, key, reason = self.body_owner.encode(), self.collapse_key.encode(), self.reason.encode()
+        owner = key = reason = b""
+        if self.body_owner or self.collapse_key or self.reason:
+            owner, key, reason = self.body_owner.encode(), self.collapse_key.encode(), self.reason.encode()
         numbers = _ENTRY.pack(
             self.size_bytes,
             self.revision,
@@ -155,3 +174,20 @@ class EntryRow:
             len(reason),
         )
         return b"".join((numbers, owner, key, reason, self.message))
+
+
+def decode_entry(row: bytes) -> EntryRow:
+    """`EntryRow.decode` as a function, which compiled code calls directly."""
+    size, revision, accepted, expiry, receipt, own_expiry, body, died, attempts, owner, key, reason = (
+        _ENTRY.unpack_from(row)
+    )
+    entry = EntryRow(size, revision, accepted, expiry, receipt, own_expiry, body, died, attempts)
+    key_at = _ENTRY_BYTES + owner
+    reason_at = key_at + key
+    message_at = reason_at + reason
+    if message_at > _ENTRY_BYTES:
+        entry.body_owner = row[_ENTRY_BYTES:key_at].decode()
+        entry.collapse_key = row[key_at:reason_at].decode()
+        entry.reason = row[reason_at:message_at].decode()
+    entry.message = row[message_at:]
+    return entry

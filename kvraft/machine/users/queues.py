@@ -16,8 +16,10 @@ from typing import NamedTuple
 
 from kvraft.api.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
 from kvraft.machine.keys import prefix_end
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.protowire import Writer
 from kvraft.machine.users import bodies, due_index, keys, sequences
-from kvraft.machine.users.queue_rows import EntryRow, QueueRow
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow, decode_queue
 from kvraft.machine.users.space import ROW_WORK, UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
@@ -44,31 +46,36 @@ class QueuedMessage(NamedTuple):
     """What was sent, wherever it is stored."""
 
 
-def size_of(message: message_pb2.Message) -> int:
+def size_of(message: Outgoing) -> int:
     """Returns what a message counts for the quota, bytes: its payload, the names of its media, and 256 for
     the rest. Not the size of its row, which depends on how it is written."""
     size_bytes = _OVERHEAD_BYTES + len(message.payload)
-    if message.HasField("media"):
-        media = message.media
+    media = message.media
+    if media is not None:
         size_bytes += len(media.uri.encode()) + len(media.mime_type.encode())
     return size_bytes
 
 
 def find(state: StateReader, user_id: str, device_id: str) -> QueueRow:
     """Returns how the queue of a device stands."""
-    queue = keys.queue_key(user_id, device_id)
+    return find_by_key(state, keys.queue_key(user_id, device_id))
+
+
+def find_by_key(state: StateReader, queue: bytes) -> QueueRow:
+    """Like `find`, given the key of the queue's row."""
     row = state.get(queue)
-    return sequences.new_queue(state, queue) if row is None else QueueRow.decode(row)
+    return sequences.new_queue(state, queue) if row is None else decode_queue(row)
 
 
 def first_from(state: StateReader, queue: bytes, seq: int, next_seq: int) -> tuple[int, bytes] | None:
     """Returns the first message of the queue whose row is `queue` with this number or a higher one: its
     number and row. `next_seq` is the queue's."""
     probed = min(seq + _PROBES, next_seq)
-    for candidate in range(seq, probed):
-        row = state.get(keys.entry_key(queue, candidate))
+    while seq < probed:
+        row = state.get(keys.entry_key(queue, seq))
         if row is not None:
-            return candidate, row
+            return seq, row
+        seq += 1
     if probed == next_seq:
         return None
     for row_key, row in state.scan(*keys.entry_range(queue, probed)):
@@ -116,6 +123,23 @@ def delivery(row: QueueRow, queued: QueuedMessage, *, redelivered: bool = False)
     delivered.accept_time.FromMilliseconds(entry.accept_ms)
     delivered.expire_time.FromMilliseconds(entry.expire_ms)
     return delivered
+
+
+def encoded_delivery(
+    state: StateReader, row: QueueRow, seq: int, entry: EntryRow, redelivered: bool
+) -> bytes:
+    """Returns the encoding of `delivery` without parsing the stored message."""
+    message = bodies.read_encoded(state, entry.body_owner, entry.body_id) if entry.body_id else entry.message
+    failures = row.attempts if seq == row.suspect_seq else 0
+    writer = Writer()
+    writer.integer(1, seq)
+    writer.data(2, message)
+    writer.timestamp(3, entry.accept_ms)
+    writer.integer(4, entry.revision)
+    writer.integer(5, failures + 1)
+    writer.integer(6, redelivered or failures > 0)
+    writer.timestamp(7, entry.expire_ms)
+    return writer.take()
 
 
 def dead_letters(state: StateReader, user_id: str, device_id: str, after_seq: int) -> Iterator[QueuedMessage]:

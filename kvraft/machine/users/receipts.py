@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users import letters, queues
 from kvraft.machine.users.space import UserSpace
@@ -35,11 +36,11 @@ def send(space: UserSpace, user_id: str, device_id: str, wanted: Mapping[str, li
                 content_type=message_pb2.CONTENT_TYPE_RECEIPT,
                 payload=receipt.SerializeToString(deterministic=True),
             )
-            _queue(space, message)
+            _queue(space, outgoing(message))
 
 
-def _queue(space: UserSpace, message: message_pb2.Message) -> None:
+def _queue(space: UserSpace, message: Outgoing) -> None:
     size_bytes = queues.size_of(message)
     addressed = letters.address(space, message, size_bytes)
     if not isinstance(addressed, Failed) and (accepting := addressed[0]):
-        letters.enqueue(letters.new_entry(space, message, len(accepting), size_bytes=size_bytes), accepting)
+        letters.enqueue(letters.new_entry(space, message, len(accepting)), accepting)

@@ -10,6 +10,7 @@ from functools import lru_cache
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users import blocks, groups, keys
 from kvraft.storage.interfaces import StateReader
@@ -19,7 +20,7 @@ Recipient = tuple[str, tuple[str, ...], bool]
 """A user to whom a message is addressed, their devices, and whether they do not want it."""
 
 
-def recipients(state: StateReader, message: message_pb2.Message) -> list[Recipient] | Failed:
+def recipients(state: StateReader, message: Outgoing | message_pb2.Message) -> list[Recipient] | Failed:
     """Returns to whom a message is addressed, members of a group by their ids."""
     if message.group_id:
         return _members(state, message.group_id, message.sender_id, message.sender_device_id)

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.send_result import SendResult
+from kvraft.machine.send_result import SendResult, accepted
 from kvraft.machine.users import collapse_keys, letters, queues
 from kvraft.machine.users.functions import Steps, does
-from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.sent import Memory
 from kvraft.machine.users.space import UserSpace
 from kvraft.machine.work import QUEUE_WORK
@@ -34,7 +34,7 @@ _Times = tuple[int, int]
 @does("send_message")
 def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed | Steps:
     """Queues a message, or answers what it was answered before."""
-    message = request.message
+    message = outgoing(request.message)
     memory = Memory(space, message)
     known = memory.answer()
     if known is not None:
@@ -42,9 +42,23 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     times = _times(request, space.clock_ms)
     if times is None:
         return Failed(Reason.TIME_NOT_AHEAD)
-    size_bytes = queues.size_of(message)
+    collapse_key = request.collapse_key and collapse_keys.stored(space, request)
     if message.group_id:
-        return _send_to_group(space, request, memory, times, size_bytes)
+        return _send_to_group(space, message, memory, times, collapse_key)
+    return _send_to_user(space, message, memory, times, collapse_key)
+
+
+def send_plain(space: UserSpace, message: Outgoing) -> SendResult | Failed:
+    """Like `send`, for a message to a user without times or collapse key."""
+    memory = Memory(space, message)
+    known = memory.answer()
+    return _send_to_user(space, message, memory, (0, 0), "") if known is None else known
+
+
+def _send_to_user(
+    space: UserSpace, message: Outgoing, memory: Memory, times: _Times, collapse_key: str
+) -> SendResult | Failed:
+    size_bytes = queues.size_of(message)
     addressed = letters.address(space, message, size_bytes)
     if isinstance(addressed, Failed):
         return addressed
@@ -54,9 +68,10 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     elif not accepting:
         return Failed(Reason.QUEUE_FULL)
     outcome = _BLOCKED if blocking else _SCHEDULED if times[0] else _QUEUED
-    result = SendResult.of(outcome, space.revision, space.clock_ms, len(accepting))
+    result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     if accepting:
-        seqs = letters.enqueue(_entry(space, request, len(accepting), times, size_bytes), accepting, times[0])
+        entry = letters.new_entry(space, message, len(accepting), times, collapse_key)
+        seqs = letters.enqueue(entry, accepting, times[0])
         # Who the user is need not be remembered: the message says it, whenever it comes.
         for position, queue in enumerate(accepting):
             result.add_device(queue.device_id, seqs[position])
@@ -67,10 +82,11 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
 
 
 def _send_to_group(
-    space: UserSpace, request: message_pb2.SendMessageRequest, memory: Memory, times: _Times, size_bytes: int
+    space: UserSpace, message: Outgoing, memory: Memory, times: _Times, collapse_key: str
 ) -> Steps:
     """Queues a message for a group in steps: a large one has thousands of queues."""
-    addressed = yield from letters.address_group(space, request.message, size_bytes)
+    size_bytes = queues.size_of(message)
+    addressed = yield from letters.address_group(space, message, size_bytes)
     if isinstance(addressed, Failed):
         return addressed
     accepting, full, blocking = addressed
@@ -78,35 +94,17 @@ def _send_to_group(
         return Failed(Reason.QUEUE_FULL)
     if accepting:
         outcome = _SCHEDULED if times[0] else _QUEUED
-        entry = _entry(space, request, len(accepting), times, size_bytes)
+        entry = letters.new_entry(space, message, len(accepting), times, collapse_key)
         for first in range(0, len(accepting), letters.BATCH_SIZE):
             letters.enqueue(entry, accepting[first : first + letters.BATCH_SIZE], times[0])
             yield letters.BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
     else:
         outcome = _BLOCKED if blocking else _NO_RECIPIENTS
-    result = SendResult.of(outcome, space.revision, space.clock_ms, len(accepting))
+    result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     memory.remember(result)
     for queue in full[:FULL_RESULTS_MAX]:
         result.add_device(queue.device_id, None, queue.user_id)
     return result
-
-
-def _entry(
-    space: UserSpace,
-    request: message_pb2.SendMessageRequest,
-    queue_count: int,
-    times: _Times,
-    size_bytes: int,
-) -> EntryRow:
-    return letters.new_entry(
-        space,
-        request.message,
-        queue_count,
-        size_bytes=size_bytes,
-        due_ms=times[0],
-        expire_ms=times[1],
-        collapse_key=request.collapse_key and collapse_keys.stored(space, request),
-    )
 
 
 def _times(request: message_pb2.SendMessageRequest, clock_ms: int) -> _Times | None:

@@ -18,15 +18,15 @@ import xxhash
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.machine import sweeps
-from kvraft.machine.keys import MIGRATED
+from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import keys
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import message_pb2
 
 _SWEEP = "sent"
+_USER, _GROUP = keys.RowKind.USER, keys.RowKind.GROUP
 FINGERPRINT_BYTES = 8
 """What a row begins with; the answer follows, a `SendResult`."""
 # content type, lengths of payload and conversation id
@@ -35,14 +35,14 @@ _CONTENT = struct.Struct(">III")
 _MEDIA = struct.Struct(">QIII")
 
 
-def fingerprint(message: message_pb2.Message) -> bytes:
+def fingerprint(message: Outgoing) -> bytes:
     """Returns 64 bits of what a message says. How it is written down does not count: that may change with the
     version of a library, and all nodes must agree. When it was sent and how long it lives are not part of
     it."""
     payload, conversation = message.payload, message.conversation_id.encode()
     said = _CONTENT.pack(message.content_type, len(payload), len(conversation)) + payload + conversation
-    if message.HasField("media"):
-        media = message.media
+    media = message.media
+    if media is not None:
         uri, mime_type, sha256 = media.uri.encode(), media.mime_type.encode(), media.sha256
         lengths = _MEDIA.pack(media.size_bytes, len(uri), len(mime_type), len(sha256))
         said += lengths + uri + mime_type + sha256
@@ -54,14 +54,14 @@ class Memory:
 
     __slots__ = ("_fingerprint", "_message", "_row_key", "_row_key_before", "_space")
 
-    def __init__(self, space: UserSpace, message: message_pb2.Message) -> None:
+    def __init__(self, space: UserSpace, message: Outgoing) -> None:
         self._space = space
         self._message = message
         self._fingerprint = fingerprint(message)
         group_id = message.group_id
         self._row_key, self._row_key_before = keys.sent_keys(
             space.clock_ms // REMEMBERED_MS,
-            keys.RowKind.GROUP if group_id else keys.RowKind.USER,
+            _GROUP if group_id else _USER,
             group_id or message.user_id,
             message.sender_id,
             message.message_id,
@@ -70,10 +70,10 @@ class Memory:
     def answer(self) -> SendResult | Failed | None:
         """Returns what the message was answered within the last day, or that another had its id; None: it is
         new."""
-        get = self._space.state.get
-        row = get(self._row_key) or get(self._row_key_before)
-        if row is None and (migrated := get(MIGRATED)) is not None:
-            row = self._migrated_row(int.from_bytes(migrated, "big"))
+        space = self._space
+        row = space.get(self._row_key) or space.get(self._row_key_before)
+        if row is None and space.migrated is not None:
+            row = self._migrated_row(int.from_bytes(space.migrated, "big"))
         if row is None:
             return None
         result = SendResult(row[FINGERPRINT_BYTES:])

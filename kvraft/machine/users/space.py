@@ -46,13 +46,16 @@ class UserSpace:
         "clock_ms",
         "level",
         "looked_at",
+        "migrated",
         "revision",
         "space",
         "state",
         "touched",
     )
 
-    def __init__(self, space: KvSpace, clock_ms: int, touched: Touched, level: int) -> None:
+    def __init__(
+        self, space: KvSpace, clock_ms: int, touched: Touched, level: int, migrated: bytes | None = None
+    ) -> None:
         self.space = space
         """Where what can be watched is recorded."""
         self.state: StateTransaction = space.state
@@ -61,6 +64,8 @@ class UserSpace:
         self.touched = touched
         self.level = level
         """The feature level at which the command is applied (`kvraft.machine.features`)."""
+        self.migrated = migrated
+        """The row `keys.MIGRATED`, which sends need."""
         self.looked_at = 0
         """Rows that a command looked at besides those it wrote, where they may be many."""
         self._written = 0

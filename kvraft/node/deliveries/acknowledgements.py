@@ -12,7 +12,7 @@ from itertools import islice
 
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.deliveries.attachment import Attachment, Nack
-from kvraft.v1 import message_pb2, user_data_pb2
+from kvraft.v1 import user_data_pb2
 
 GATHER_MS = 10
 RETRY_MS = 100
@@ -37,29 +37,27 @@ class Acknowledged:
 
     def add(self, through_seq: int, seqs: Iterable[int], refusals: Iterable[Nack]) -> None:
         self.through_seq = max(self.through_seq, through_seq)
-        self.seqs.update(dict.fromkeys(seqs))
-        self.seqs = {seq: None for seq in self.seqs if seq > self.through_seq}
-        self.refusals.update({refusal.seq: refusal for refusal in refusals})
+        for seq in seqs:
+            self.seqs[seq] = None
+        if self.seqs:
+            self.seqs = {seq: None for seq in self.seqs if seq > self.through_seq}
+        for refusal in refusals:
+            self.refusals[refusal.seq] = refusal
 
     @property
     def confirms(self) -> bool:
         """Whether there is something to confirm."""
         return bool(self.through_seq or self.seqs)
 
-    def command(self) -> command_pb2.Command:
-        order = self.attachment.order
-        nacks = [
-            message_pb2.Nack(seq=refusal.seq, reason=refusal.reason) for refusal in self.refusals.values()
-        ]
-        acknowledge = message_pb2.AcknowledgeMessagesRequest(
-            user_id=order.user_id,
-            device_id=order.device_id,
-            epoch=order.epoch,
-            through_seq=self.through_seq,
-            seqs=self.seqs,
-            nacks=nacks,
-        )
-        return command_pb2.Command(user_data=user_data_pb2.UserDataCommand(acknowledge_messages=acknowledge))
+    def fill(self, command: user_data_pb2.UserDataCommand) -> None:
+        """Makes an empty command acknowledge these messages."""
+        order, acknowledge = self.attachment.order, command.acknowledge_messages
+        acknowledge.user_id, acknowledge.device_id = order.user_id, order.device_id
+        acknowledge.epoch, acknowledge.through_seq = order.epoch, self.through_seq
+        if self.seqs:
+            acknowledge.seqs.extend(self.seqs)
+        for refusal in self.refusals.values():
+            acknowledge.nacks.add(seq=refusal.seq, reason=refusal.reason)
 
 
 class FailedDelivery:
@@ -72,11 +70,11 @@ class FailedDelivery:
         self.seq = seq
         self.reason = reason
 
-    def command(self) -> command_pb2.Command:
-        fail = user_data_pb2.FailDeliveryCommand(
-            user_id=self.user_id, device_id=self.device_id, seq=self.seq, reason=self.reason
-        )
-        return command_pb2.Command(user_data=user_data_pb2.UserDataCommand(fail_delivery=fail))
+    def fill(self, command: user_data_pb2.UserDataCommand) -> None:
+        """Makes an empty command count this failure."""
+        fail = command.fail_delivery
+        fail.user_id, fail.device_id = self.user_id, self.device_id
+        fail.seq, fail.reason = self.seq, self.reason
 
 
 Item = Acknowledged | FailedDelivery
@@ -134,5 +132,8 @@ class Gathering:
 
 def proposal(items: Iterable[Item]) -> bytes:
     """Returns the command that does all of it."""
-    commands = [item.command() for item in items]
-    return command_pb2.Command(list=command_pb2.CommandList(commands=commands)).SerializeToString()
+    command = command_pb2.Command()
+    add = command.list.commands.add
+    for item in items:
+        item.fill(add().user_data)
+    return command.SerializeToString()

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
 from kvraft.api.limits import QUEUE_MESSAGES_MAX
 from kvraft.machine.users import keys, queues
-from kvraft.machine.users.queue_rows import QueueRow
+from kvraft.machine.users.queue_rows import EntryRow, QueueRow, decode_entry
 from kvraft.node.core import Proposer
 from kvraft.node.deliveries.events import AckConfirmed, Delivered, QueueEmpty, StreamEvent
 
@@ -70,11 +69,13 @@ class Attachment:
     """One device, its place in its queue and its window."""
 
     __slots__ = (
+        "_queue_key",
         "_replica",
         "ack_floor",
         "again",
         "delayed",
         "delivered_seq",
+        "device",
         "empty_seq",
         "gone",
         "in_flight",
@@ -92,6 +93,8 @@ class Attachment:
         self._replica = replica
         self.stream = stream
         self.order = order
+        self.device = order.user_id, order.device_id
+        self._queue_key = keys.queue_key(order.user_id, order.device_id)
         self.ack_floor = row.ack_floor
         """Everything up to it is gone, when it was last looked at."""
         self.position = row.ack_floor
@@ -115,10 +118,6 @@ class Attachment:
         self.unconfirmed = 0
         """Commands with acknowledgements that are not yet applied."""
         self.is_detaching = False
-
-    @property
-    def device(self) -> tuple[str, str]:
-        return self.order.user_id, self.order.device_id
 
     def has_room(self, size_bytes: int) -> bool:
         """Returns whether the window lets a message of this size; one always fits."""
@@ -185,49 +184,53 @@ class Attachment:
     def settle(self) -> QueueRow:
         """Lets go of the messages that are not in the queue any more. Returns the queue's row. Raises
         StorageError."""
-        row = queues.find(self._replica.state, *self.device)
+        row = queues.find_by_key(self._replica.state, self._queue_key)
         missing = _gone(row) - self.gone
         if not missing:
             return row
         self.gone += missing
         self.ack_floor = row.ack_floor
         self.position = max(self.position, row.ack_floor)
-        missing -= self._forget(lambda seq: seq <= row.ack_floor)
-        if missing:
-            # What left the queue out of turn has to be looked for.
-            state = self._replica.state
-            queue = keys.queue_key(*self.device)
-            self._forget(lambda seq: state.get(keys.entry_key(queue, seq)) is None)
+        if self._forget(is_probed=False) != missing:
+            self._forget(is_probed=True)  # some left the queue out of order
         return row
 
-    def _forget(self, is_gone: Callable[[int], bool]) -> int:
-        """Lets go of messages that are gone. Returns how many they were."""
+    def _forget(self, is_probed: bool) -> int:
+        """Drops the messages that have left the queue, and returns their number."""
         count = 0
-        for seq in [seq for seq in self.in_flight if is_gone(seq)]:
-            self.ended(seq)
-            count += 1
-        for seq in [seq for seq in self.delayed if is_gone(seq)]:
-            del self.delayed[seq]
-            count += 1
-        for seq in [seq for seq in self.again if is_gone(seq)]:
-            self.again.remove(seq)
-            count += 1
+        for seq in list(self.in_flight):
+            if self._is_gone(seq, is_probed):
+                self.ended(seq)
+                count += 1
+        for seq in list(self.delayed):
+            if self._is_gone(seq, is_probed):
+                del self.delayed[seq]
+                count += 1
+        for seq in list(self.again):
+            if self._is_gone(seq, is_probed):
+                self.again.remove(seq)
+                count += 1
         return count
+
+    def _is_gone(self, seq: int, is_probed: bool) -> bool:
+        """Looks up the message's row if `is_probed`, and otherwise only compares with the ack floor."""
+        if is_probed:
+            return self._replica.state.get(keys.entry_key(self._queue_key, seq)) is None
+        return seq <= self.ack_floor
 
     def _deliver_again(self, row: QueueRow) -> bool:
         """Delivers refused messages again, as far as there is room. Returns False if the stream is full."""
         replica = self._replica
         while self.again:
             seq = self.again[0]
-            queued = next(
-                queues.live_after(replica.state, *self.device, seq - 1, replica.machine.clock_ms), None
-            )
-            if queued is not None and queued.seq == seq:
-                if not self.has_room(queued.entry.size_bytes):
+            encoded = replica.state.get(keys.entry_key(self._queue_key, seq))
+            entry = None if encoded is None else decode_entry(encoded)
+            if entry is not None and entry.expire_ms > replica.machine.clock_ms:
+                if not self.has_room(entry.size_bytes):
                     return True
                 if self.stream.is_full:
                     return False
-                self._deliver(row, queued, redelivered=True)
+                self._deliver(row, seq, entry, redelivered=True)
             self.again.pop(0)
         return True
 
@@ -237,13 +240,21 @@ class Attachment:
         last_seq = row.next_seq - 1
         if self.again or self.position >= last_seq or not self.has_room(0):
             return True
-        for queued in queues.live_after(replica.state, *self.device, self.position, replica.machine.clock_ms):
-            if not self.has_room(queued.entry.size_bytes):
+        state, clock_ms = replica.state, replica.machine.clock_ms
+        seq = max(self.position, row.ack_floor)
+        while seq < last_seq:
+            found = queues.first_from(state, self._queue_key, seq + 1, row.next_seq)
+            if found is None:
+                break
+            seq, entry = found[0], decode_entry(found[1])
+            if entry.expire_ms <= clock_ms:
+                continue
+            if not self.has_room(entry.size_bytes):
                 return True
             if self.stream.is_full:
                 return False
-            self._deliver(row, queued, redelivered=queued.seq <= self.redelivered_seq)
-            self.position = queued.seq
+            self._deliver(row, seq, entry, redelivered=seq <= self.redelivered_seq)
+            self.position = seq
         self._pass_over(row, last_seq)
         return True
 
@@ -254,17 +265,10 @@ class Attachment:
             self.stream.queue(AckConfirmed(self.order.attachment_id, row.ack_floor, gone))
         self.position = last_seq
 
-    def _deliver(
-        self,
-        row: QueueRow,
-        queued: queues.QueuedMessage,
-        *,
-        redelivered: bool,
-    ) -> None:
-        delivery = queues.delivery(row, queued, redelivered=redelivered)
-        size_bytes = queued.entry.size_bytes
-        self.queued(queued.seq, size_bytes)
-        self.stream.queue(Delivered(self.order.attachment_id, delivery, size_bytes))
+    def _deliver(self, row: QueueRow, seq: int, entry: EntryRow, redelivered: bool) -> None:
+        encoded = queues.encoded_delivery(self._replica.state, row, seq, entry, redelivered)
+        self.queued(seq, entry.size_bytes)
+        self.stream.queue(Delivered(self.order.attachment_id, seq, encoded, entry.size_bytes))
 
     def _tell_if_empty(self) -> None:
         last_seq = self.empty_seq

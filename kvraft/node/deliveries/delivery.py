@@ -29,6 +29,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.users import queues, sessions
 from kvraft.machine.users.rows import find_device, find_user
@@ -250,7 +251,9 @@ class DeliveryHub:
         attachment = stream.attachments.get(attachment_id)
         if attachment is None:
             return
-        highest = max((through_seq, *seqs, *(refusal.seq for refusal in refusals)))
+        highest = through_seq
+        if seqs or refusals:
+            highest = max(through_seq, *seqs, *[refusal.seq for refusal in refusals])
         if not highest:
             return
         if highest > attachment.delivered_seq and highest > attachment.skipped_through_seq:
@@ -295,14 +298,14 @@ class DeliveryHub:
         accept_time.FromMilliseconds(machine.clock_ms)
         delivery = message_pb2.Delivery(
             message=message, accept_time=accept_time, revision=machine.revision, attempt=1
-        )
-        size_bytes = queues.size_of(message)
+        ).SerializeToString()
+        size_bytes = queues.size_of(outgoing(message))
         count = 0
         for device in devices:
             attachment = self._by_device.get(device)
             if attachment is None or attachment.is_detaching or attachment.stream.is_full:
                 continue
-            attachment.stream.queue(Delivered(attachment.order.attachment_id, delivery, size_bytes))
+            attachment.stream.queue(Delivered(attachment.order.attachment_id, 0, delivery, size_bytes))
             count += 1
         return count
 
@@ -399,7 +402,8 @@ class DeliveryHub:
             return
         result = answer.result
         assert isinstance(result, ListResult), result
-        for item, each in zip(items, (part.result for part in result.answers), strict=True):
+        for item, part in zip(items, result.answers, strict=True):
+            each = part.result
             if isinstance(item, Acknowledged) and self._is_attached(item.attachment):
                 item.attachment.unconfirmed -= 1
                 if isinstance(each, Failed):
@@ -416,9 +420,10 @@ class DeliveryHub:
         attachment = item.attachment
         if item.confirms:
             floor = response.ack_floor
-            seqs = tuple(seq for seq in item.seqs if seq > floor)
+            seqs = tuple([seq for seq in item.seqs if seq > floor])
             attachment.stream.queue(AckConfirmed(attachment.order.attachment_id, floor, seqs))
-        self._put_off(attachment, item.refusals.values())
+        if item.refusals:
+            self._put_off(attachment, item.refusals.values())
         attachment.stream.mark(attachment)
         self._end_if_detached(attachment)
 

@@ -6,7 +6,7 @@ attachment, so what a slow reader costs is bounded, and each attachment gets its
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 
 from kvraft.node.deliveries.acknowledgements import NEVER_MS
@@ -48,7 +48,7 @@ class DeliveryStream:
         self._queued_bytes = 0
         self.connection = CONNECTION.get()
         self.attachments: dict[int, Attachment] = {}
-        self.due: dict[Attachment, None] = {}
+        self.due: OrderedDict[Attachment, None] = OrderedDict()
         """For which there may be something to send; in turn."""
         self.has_ended = False
         """No attachment begins any more."""
@@ -57,8 +57,7 @@ class DeliveryStream:
     def take(self) -> StreamEvent | None:
         """Returns what is to be sent next. Raises StorageError."""
         while not self._queue and self.due:
-            attachment = next(iter(self.due))
-            del self.due[attachment]
+            attachment, _ = self.due.popitem(False)
             attachment.fill()
         if not self._queue:
             self._stalled.pop(self, None)
@@ -68,7 +67,7 @@ class DeliveryStream:
             self._queued_bytes -= event.size_bytes
             attachment_or_none = self.attachments.get(event.attachment_id)
             if attachment_or_none is not None:
-                attachment_or_none.sent(event.delivery.seq)
+                attachment_or_none.sent(event.seq)
         self._stalled.has_taken(self)
         return event
 

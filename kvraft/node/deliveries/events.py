@@ -20,16 +20,22 @@ class Attached:
     skipped_through_seq: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass
 class Delivered:
-    """A message; number 0: it is ephemeral."""
+    """A message; sequence number 0 if it is ephemeral."""
 
     attachment_id: int
-    delivery: message_pb2.Delivery
+    seq: int
+    encoded: bytes
+    """The `Delivery`."""
     size_bytes: int
 
+    @property
+    def delivery(self) -> message_pb2.Delivery:
+        return message_pb2.Delivery.FromString(self.encoded)
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass
 class AckConfirmed:
     """Acknowledgements are applied: of everything up to `ack_floor`, and of `seqs` above it."""
 

@@ -11,6 +11,7 @@ from kvraft.rpc.rules import invalid
 
 IS_STORED = ContextVar[Callable[[str, str], bool]]("is_stored", default=lambda _field, _value: False)
 """Tells `check_new_id`, by field and value, which IDs are not new."""
+_CONTROLS = frozenset(map(chr, (*range(0x20), 0x7F)))
 
 
 def check_user_id(field: str, user_id: str) -> None:
@@ -34,7 +35,7 @@ def check_id(field: str, value: str, bytes_max: int) -> None:
     size_bytes = len(value.encode())
     if not 1 <= size_bytes <= bytes_max:
         raise invalid(field, f"has {size_bytes:,} bytes; 1 to {bytes_max} are allowed")
-    if not value.isprintable() and any(ord(letter) < 0x20 or ord(letter) == 0x7F for letter in value):
+    if not value.isprintable() and not _CONTROLS.isdisjoint(value):
         raise invalid(field, "has a control character")
 
 

@@ -11,7 +11,9 @@ from collections.abc import Sequence
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from kvraft.api.errors import RequestError
 from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
+from kvraft.machine.plain import Outgoing
 from kvraft.rpc.rules import check_count, check_request_size, invalid
 from kvraft.rpc.users.checks import (
     check_bytes,
@@ -75,15 +77,20 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
             raise invalid(field, "must not be set for an ephemeral message")
 
 
+def is_valid_plain(message: Outgoing) -> bool:
+    """Returns whether a plain send (`kvraft.machine.plain`) passes `check_stored_send`."""
+    try:
+        _check_origin(message.message_id, message.sender_id, message.sender_device_id)
+        check_user_id("message.user_id", message.user_id)
+        _check_content(message.content_type, message.payload)
+        check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
+    except RequestError:
+        return False
+    return True
+
+
 def _check_message(message: message_pb2.Message) -> None:
-    message_id, sender_id = message.message_id, message.sender_id
-    check_id("message.message_id", message_id, MESSAGE_ID_BYTES_MAX)
-    check_new_id("message.message_id", message_id)
-    check_user_id("message.sender_id", sender_id)
-    check_new_id("message.sender_id", sender_id)
-    if message.sender_device_id:
-        check_device_id("message.sender_device_id", message.sender_device_id)
-        check_new_id("message.sender_device_id", message.sender_device_id)
+    _check_origin(message.message_id, message.sender_id, message.sender_device_id)
     match message.WhichOneof("destination"):
         case "user_id":
             check_user_id("message.user_id", message.user_id)
@@ -91,20 +98,33 @@ def _check_message(message: message_pb2.Message) -> None:
             check_group_id("message.group_id", message.group_id)
         case _:
             raise invalid("message.destination", "is not set; set `user_id` or `group_id`")
-    kind = message.content_type
-    if kind == message_pb2.CONTENT_TYPE_RECEIPT:
-        raise invalid(
-            "message.content_type", "must not be RECEIPT, which is reserved for server-generated receipts"
-        )
-    if not kind or kind not in _CONTENT_TYPES:
-        raise invalid("message.content_type", f"has unknown value {kind}")
-    check_bytes("message.payload", message.payload, PAYLOAD_BYTES_MAX)
+    _check_content(message.content_type, message.payload)
     if message.HasField("media"):
         _check_media(message.media)
     if message.conversation_id:
         check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
     if message.HasField("client_time"):
         _check_timestamp("message.client_time", message.client_time)
+
+
+def _check_origin(message_id: str, sender_id: str, sender_device_id: str) -> None:
+    check_id("message.message_id", message_id, MESSAGE_ID_BYTES_MAX)
+    check_new_id("message.message_id", message_id)
+    check_user_id("message.sender_id", sender_id)
+    check_new_id("message.sender_id", sender_id)
+    if sender_device_id:
+        check_device_id("message.sender_device_id", sender_device_id)
+        check_new_id("message.sender_device_id", sender_device_id)
+
+
+def _check_content(kind: int, payload: bytes) -> None:
+    if kind == message_pb2.CONTENT_TYPE_RECEIPT:
+        raise invalid(
+            "message.content_type", "must not be RECEIPT, which is reserved for server-generated receipts"
+        )
+    if not kind or kind not in _CONTENT_TYPES:
+        raise invalid("message.content_type", f"has unknown value {kind}")
+    check_bytes("message.payload", payload, PAYLOAD_BYTES_MAX)
 
 
 def _check_media(media: message_pb2.MediaRef) -> None:

@@ -33,19 +33,20 @@ def attach_order(attach: message_pb2.ReceiveCommand.Attach) -> AttachOrder:
     )
 
 
-def check_acknowledge(acknowledge: message_pb2.ReceiveCommand.Acknowledge) -> None:
-    """Checks what is said of messages."""
-    check_count("acknowledge.seqs", acknowledge.seqs, SEQS_MAX, least=0)
-    check_count("acknowledge.nacks", acknowledge.nacks, SEQS_MAX, least=0)
-    for position, nack in enumerate(acknowledge.nacks):
+def checked_acknowledgement(
+    acknowledge: message_pb2.ReceiveCommand.Acknowledge,
+) -> tuple[list[int], list[Nack]]:
+    """Returns the individually acknowledged sequence numbers and the rejected messages."""
+    seqs, nacks = acknowledge.seqs[:], acknowledge.nacks[:]
+    if not seqs and not nacks:
+        return [], []
+    check_count("acknowledge.seqs", seqs, SEQS_MAX, least=0)
+    check_count("acknowledge.nacks", nacks, SEQS_MAX, least=0)
+    for position, nack in enumerate(nacks):
         field = f"acknowledge.nacks[{position}]"
         seconds(f"{field}.delay", nack.delay, NACK_DELAY_S_MAX)
         check_bytes(f"{field}.reason", nack.reason, NACK_REASON_BYTES_MAX)
-
-
-def refusals(acknowledge: message_pb2.ReceiveCommand.Acknowledge) -> list[Nack]:
-    """Returns the messages that could not be handled."""
-    return [Nack(nack.seq, nack.delay.ToMilliseconds(), nack.reason) for nack in acknowledge.nacks]
+    return seqs, [Nack(nack.seq, nack.delay.ToMilliseconds(), nack.reason) for nack in nacks]
 
 
 def pull_size(request: message_pb2.PullMessagesRequest) -> int:

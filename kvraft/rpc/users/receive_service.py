@@ -12,6 +12,7 @@ from contextlib import closing
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.machine.protowire import Writer
 from kvraft.node.deliveries.delivery_stream import READER_TIMEOUT_MS, DeliveryStream
 from kvraft.node.deliveries.events import (
     AckConfirmed,
@@ -30,7 +31,7 @@ from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.read_ahead import ReadAhead
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
-from kvraft.rpc.users.receive_requests import attach_order, check_acknowledge, refusals
+from kvraft.rpc.users.receive_requests import attach_order, checked_acknowledgement
 from kvraft.v1 import message_pb2
 from kvraft.wire.status import code_number
 
@@ -144,28 +145,40 @@ class ReceiveService:
                 else:
                     deliveries.attach(stream, order)
             case "acknowledge":
-                acknowledge = command.acknowledge
-                check_acknowledge(acknowledge)
+                seqs, nacks = checked_acknowledgement(asked)
                 deliveries.acknowledge(
-                    stream,
-                    acknowledge.attachment_id,
-                    through_seq=acknowledge.through_seq,
-                    seqs=acknowledge.seqs,
-                    refusals=refusals(acknowledge),
+                    stream, asked.attachment_id, through_seq=asked.through_seq, seqs=seqs, refusals=nacks
                 )
             case "detach":
                 deliveries.detach(stream, command.detach.attachment_id)
 
     def _next_response(self, stream: DeliveryStream) -> message_pb2.ReceiveMessagesResponse | None:
-        events: list[message_pb2.ReceiveEvent] = []
-        size_bytes = 0
+        writer, event_writer, size_bytes = Writer(), Writer(), 0
         while size_bytes < RESPONSE_BYTES_MAX and (event := stream.take()) is not None:
-            message = _event(event)
-            if isinstance(event, Closed):
-                message.closed.leader_address = self._headers.client_address(event.leader_id)
-            events.append(message)
+            _write_event(event_writer, event, self._headers)
+            writer.data(1, event_writer.take())
             size_bytes += event.size_bytes if isinstance(event, Delivered) else _EVENT_BYTES
-        return message_pb2.ReceiveMessagesResponse(events=events) if events else None
+        encoded = writer.take()
+        return message_pb2.ReceiveMessagesResponse.FromString(encoded) if encoded else None
+
+
+def _write_event(writer: Writer, event: StreamEvent, headers: ResponseHeaders) -> None:
+    """Writes the fields of a ReceiveEvent. The two kinds that occur once per message are encoded directly."""
+    if isinstance(event, Delivered):
+        writer.integer(1, event.attachment_id)
+        writer.data(3, event.encoded)
+    elif isinstance(event, AckConfirmed):
+        writer.integer(1, event.attachment_id)
+        start = writer.begin(4)
+        writer.integer(1, event.ack_floor)
+        for seq in event.seqs:
+            writer.integer(2, seq)
+        writer.end(start)
+    else:
+        message = _event(event)
+        if isinstance(event, Closed):
+            message.closed.leader_address = headers.client_address(event.leader_id)
+        writer.fields(message.SerializeToString())
 
 
 async def _until_room(stream: DeliveryStream, has_room: asyncio.Event) -> None:
@@ -181,7 +194,7 @@ def _attachment_id(command: message_pb2.ReceiveCommand) -> int:
     return attachment_id
 
 
-def _event(event: StreamEvent) -> message_pb2.ReceiveEvent:
+def _event(event: Attached | QueueEmpty | CommandRefused | Closed) -> message_pb2.ReceiveEvent:
     message = message_pb2.ReceiveEvent(attachment_id=event.attachment_id)
     match event:
         case Attached():
@@ -189,11 +202,6 @@ def _event(event: StreamEvent) -> message_pb2.ReceiveEvent:
             message.attached.next_seq = event.next_seq
             message.attached.device_revision = event.device_revision
             message.attached.skipped_through_seq = event.skipped_through_seq
-        case Delivered():
-            message.delivery.CopyFrom(event.delivery)
-        case AckConfirmed():
-            message.ack_confirmed.ack_floor = event.ack_floor
-            message.ack_confirmed.seqs.extend(event.seqs)
         case QueueEmpty():
             message.queue_empty.SetInParent()
         case CommandRefused():

@@ -15,11 +15,14 @@ from kvraft.storage.state import tables
 from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
 from kvraft.storage.state.rewrite import Rewrite, RewriteTarget
-from kvraft.storage.state.tables import ABSENT, Table
+from kvraft.storage.state.tables import ABSENT, ROW_OVERHEAD_BYTES, Table
 
 SMALL_TABLE_ROWS = 512
 """Tables frozen by views are joined up to this size, in about 0.1 ms: else each of many views between
 two flushes would leave a table that every read must look into."""
+CACHE_BYTES = 4 << 20
+CACHED_ROW_BYTES_MAX = 256
+"""Limits of the cache of small rows read from the engine, such as the user row that every send needs."""
 
 
 class _Flush:
@@ -82,17 +85,30 @@ class LayeredState:
         self._flush: _Flush | None = None
         self.lacks_room = False
         self._reader: EngineReader = engine.reader()
+        self._cache: dict[bytes, bytes] = {}
+        """Verified rows of `_reader`. The tables take precedence, so writes need not invalidate it."""
+        self._cache_bytes = 0
         self.history = History(engine.history)
         self._is_closed = False
 
     # --- reads and writes -----------------------------------------------------------------------
 
     def get(self, key: bytes) -> bytes | None:
-        found = self._active.rows.get(key, ABSENT)
+        found: bytes | None = self._active.rows.get(key, ABSENT)
         if found is not ABSENT:
-            value: bytes | None = found
-            return value
-        return tables.get(self._frozen, self._reader, key) if self._frozen else self._reader.get(key)
+            return found
+        for table in self._frozen:
+            found = table.rows.get(key, ABSENT)
+            if found is not ABSENT:
+                return found
+        found = self._cache.get(key)
+        if found is not None:
+            return found
+        row = self._reader.get(key)
+        if row is not None and len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
+            self._cache[key] = row
+            self._cache_bytes += len(key) + len(row) + ROW_OVERHEAD_BYTES
+        return row
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
@@ -256,6 +272,7 @@ class LayeredState:
         """Views that are still open stay good; the last one takes the engine with it."""
         self._is_closed = True
         self.abandon_rewrite()
+        self._cache.clear()
         self._reader.close()
         self._floor.leave()
 
@@ -279,6 +296,7 @@ class LayeredState:
         reader = self._floor.engine.reader()
         self._reader.close()
         self._reader = reader
+        self._cache, self._cache_bytes = {}, 0
 
     def _freeze_active(self) -> None:
         active = self._active

@@ -12,6 +12,7 @@ from types import FrameType
 
 from google.protobuf.message import Message
 
+from kvraft import compiled
 from kvraft.api.operations import operations
 from kvraft.machine.users import keys, letters
 from tests.unit.machine.plain_state import PlainState
@@ -47,7 +48,7 @@ class OwnedState(PlainState):
         super().delete(key, previous)
 
     def _check(self, key: bytes) -> None:
-        if self.slot is None or key[0] not in SLOT_AT:
+        if self.slot is None or key[0] not in SLOT_AT or compiled.in_use():  # compiled code has no frames
             return
         at = SLOT_AT[key[0]]
         if key[at : at + 2] != self.slot:

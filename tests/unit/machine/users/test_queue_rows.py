@@ -9,7 +9,7 @@ import pytest
 from kvraft.api import limits
 from kvraft.machine.answers import decode_answer, encode_answer, tells_of_users
 from kvraft.machine.results import PLAIN_PUT, Answer, ListResult
-from kvraft.machine.send_result import SendResult
+from kvraft.machine.send_result import accepted
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.rpc.users.message_requests import COLLAPSE_KEY_BYTES_MAX
 from kvraft.v1 import message_pb2
@@ -33,7 +33,7 @@ def test_the_largest_entry_is_kept() -> None:
 
 
 def test_the_answer_to_a_send_is_kept_and_goes_with_an_erasure() -> None:
-    result = SendResult.of(message_pb2.SEND_OUTCOME_QUEUED, 8, 1_500, 1)
+    result = accepted(message_pb2.SEND_OUTCOME_QUEUED, 8, 1_500, 1)
     result.add_device("phone", limits.NUMBER_MAX)
     result.add_device(DEVICE, None, USER)
     result.again().tell_service(told := message_pb2.SendMessageResponse(), "bob")

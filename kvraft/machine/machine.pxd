@@ -1,0 +1,24 @@
+cimport cython
+
+from kvraft.machine cimport kv, plain
+from kvraft.machine.results cimport Answer, returned_bytes
+from kvraft.machine.send_result cimport SendResult
+from kvraft.machine.space cimport KvSpace
+from kvraft.machine.users cimport acknowledgements, sends
+from kvraft.machine.users cimport commands as user_data
+from kvraft.machine.users.space cimport Touched, UserSpace
+
+cdef class Machine:
+    cdef public object clock_ms, is_amid_command, revision
+    cdef public list changes
+    cdef public Touched touched
+    cdef object _caller, _clients, _level, _memory_row, _migrated, _state
+    cdef public long long allowance
+    cdef long long _work
+
+    @cython.locals(space=KvSpace, users=UserSpace)
+    cdef _execute(self, command, term)
+    @cython.locals(space=KvSpace, users=UserSpace, result=object)
+    cdef Answer _execute_plain(self, command)
+    cdef _spend(self, long long work)
+    cdef Answer _finish(self, KvSpace space, result, changed)

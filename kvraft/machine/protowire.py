@@ -1,0 +1,184 @@
+"""Reads and writes the protobuf wire format directly, for the most frequent messages.
+
+When compiled, this is several times as fast as going through message objects. Field numbers are below 2,048.
+"""
+
+from __future__ import annotations
+
+_VARINT, _FIXED64, _LENGTH = 0, 1, 2
+_UINT64_MAX = (1 << 64) - 1
+
+
+class Reader:
+    """Reads canonical encodings: ascending field numbers, shortest varints, and no default values.
+
+    Each method consumes its field only if that comes next and is canonical, and otherwise returns the default
+    value. The values are therefore meaningful only if `leave` then reports that nothing was left over.
+    """
+
+    __slots__ = ("_after", "at", "encoded", "end")
+
+    def __init__(self, encoded: bytes) -> None:
+        self.encoded = encoded
+        self.at = 0
+        self.end = len(encoded)
+        """Of the message that is being read."""
+        self._after = 0
+        """The position after the last varint that was decoded."""
+
+    def integer(self, number: int, most: int = _UINT64_MAX) -> int:
+        """Reads an unsigned integer, enum or bool field of at most `most`."""
+        value = self._field(number << 3 | _VARINT)
+        if value == 0 or value > most:
+            return 0
+        self.at = self._after
+        return value
+
+    def integers(self, number: int) -> list[int]:
+        """Reads a packed field of positive uint64 values."""
+        values: list[int] = []
+        start = self.at
+        outer = self.enter(number)
+        if outer:
+            while (value := self._varint(self.at)) != 0:
+                values.append(value)
+                self.at = self._after
+            if not self.leave(outer):
+                self.at = start
+        return values
+
+    def data(self, number: int) -> bytes:
+        """Reads a bytes field."""
+        size = self._sized(number)
+        return self.encoded[self.at - size : self.at] if size else b""
+
+    def text(self, number: int) -> str:
+        """Reads a string field. Raises UnicodeDecodeError."""
+        size = self._sized(number)
+        return self.encoded[self.at - size : self.at].decode() if size else ""
+
+    def enter(self, number: int) -> int:
+        """Descends into a non-empty message field. Returns the argument for `leave`, or 0 if it is absent."""
+        size, outer = self._sized(number), self.end
+        if not size:
+            return 0
+        self.end = self.at
+        self.at -= size
+        return outer
+
+    def leave(self, outer: int) -> bool:
+        """Moves past the message that was entered. Returns whether all of it was read."""
+        is_complete = self.at == self.end
+        self.at, self.end = self.end, outer
+        return is_complete
+
+    def skip_from(self, number: int) -> bool:
+        """Skips fields with this or a higher number. Returns whether that reached the end."""
+        while (tag := self._varint(self.at)) >> 3 >= number:
+            if tag & 7 == _FIXED64:
+                self.at = self._after + 8
+            elif tag & 7 == _VARINT and self._varint(self._after):
+                self.at = self._after
+            elif tag > 0x3FFF or not self._sized(tag >> 3):
+                return False
+        return self.at == self.end
+
+    def _sized(self, number: int) -> int:
+        """Moves past a length-delimited field and returns its size."""
+        size = self._field(number << 3 | _LENGTH)
+        if size == 0 or size > self.end - self._after:
+            return 0
+        self.at = self._after + size
+        return size
+
+    def _field(self, tag: int) -> int:
+        """Returns the varint that follows the next tag if that is `tag`, and otherwise 0."""
+        return self._varint(self._after) if self._varint(self.at) == tag else 0
+
+    def _varint(self, at: int) -> int:
+        """Returns the varint at a position; 0 if it is truncated, padded or too large."""
+        value = shift = 0
+        while at < self.end:
+            byte = self.encoded[at]
+            at += 1
+            if byte == 0 or (shift == 63 and byte > 1):
+                return 0
+            value |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                self._after = at
+                return value
+            shift += 7
+        return 0
+
+
+class Writer:
+    """Builds an encoded message field by field."""
+
+    __slots__ = ("_buffer",)
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def integer(self, number: int, value: int) -> None:
+        """Writes an unsigned integer, enum or bool field, unless it has the default value."""
+        if value:
+            self._varint(number << 3 | _VARINT)
+            self._varint(value)
+
+    def data(self, number: int, value: bytes) -> None:
+        """Writes a bytes field or an encoded message field."""
+        self.header(number, len(value))
+        self._buffer += value
+
+    def header(self, number: int, size: int) -> None:
+        """Starts a message field whose contents will have `size` bytes."""
+        self._varint(number << 3 | _LENGTH)
+        self._varint(size)
+
+    def timestamp(self, number: int, time_ms: int) -> None:
+        """Writes a Timestamp field, given milliseconds since the Unix epoch."""
+        start = self.begin(number)
+        self.integer(1, time_ms // 1_000)
+        self.integer(2, time_ms % 1_000 * 1_000_000)
+        self.end(start)
+
+    def fields(self, encoded: bytes) -> None:
+        """Appends encoded fields."""
+        self._buffer += encoded
+
+    def begin(self, number: int) -> int:
+        """Starts a small message field whose size is not yet known. Returns the argument for `end`."""
+        self._varint(number << 3 | _LENGTH)
+        self._buffer.append(0)
+        return len(self._buffer)
+
+    def end(self, start: int) -> None:
+        """Completes a message field by filling in its length."""
+        size = len(self._buffer) - start
+        while size > 0x7F:
+            self._buffer[start - 1] = size & 0x7F | 0x80
+            self._buffer[start:start] = b"\0"
+            start += 1
+            size >>= 7
+        self._buffer[start - 1] = size
+
+    def take(self) -> bytes:
+        """Returns what was written, and starts again."""
+        encoded = bytes(self._buffer)
+        self._buffer = bytearray()
+        return encoded
+
+    def _varint(self, value: int) -> None:
+        while value > 0x7F:
+            self._buffer.append(value & 0x7F | 0x80)
+            value >>= 7
+        self._buffer.append(value)
+
+
+def field_size(number: int, size: int) -> int:
+    """Returns the encoded size of a length-delimited field whose contents have `size` bytes."""
+    total = size + (2 if number < 16 else 3)
+    while size > 0x7F:
+        total += 1
+        size >>= 7
+    return total

@@ -1,0 +1,1 @@
+cpdef tuple encode_next(bytes previous, bytes value, revision, lease_id)

@@ -1,0 +1,1 @@
+cpdef recipients(state, message)

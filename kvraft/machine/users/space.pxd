@@ -1,0 +1,17 @@
+from kvraft.machine.space cimport KvSpace
+
+cdef class Touched:
+    cdef public dict queues, sessions
+    cdef public object erased
+
+cdef class UserSpace:
+    cdef public KvSpace space
+    cdef public Touched touched
+    cdef public object clock_ms, level, migrated, revision, state
+    cdef public Py_ssize_t looked_at
+    cdef object _bodies
+    cdef Py_ssize_t _written
+
+    cpdef get(self, row_key)
+    cpdef put(self, row_key, row, previous)
+    cpdef delete(self, row_key, previous)

@@ -1,0 +1,20 @@
+cimport cython
+
+from kvraft.machine.users.space cimport Touched
+from kvraft.node.deliveries.acknowledgements cimport Acknowledged, Gathering
+from kvraft.node.deliveries.attachment cimport Attachment
+from kvraft.node.deliveries.events cimport AckConfirmed
+
+cdef class DeliveryHub:
+    cdef public object share
+    cdef dict _by_device, _delivered, _streams
+    cdef public list _delays
+    cdef Gathering _gathering
+    cdef object _delays_counted, _is_shut, _now_ms, _replica, _stalled, _under_way
+
+    @cython.locals(attachment=Attachment)
+    cpdef publish(self, Touched touched)
+    cdef _end_if_detached(self, Attachment attachment)
+    cdef bint _is_attached(self, Attachment attachment) except -1
+    @cython.locals(attachment=Attachment)
+    cdef _applied(self, Acknowledged item, response)

@@ -1,0 +1,10 @@
+from kvraft.machine.plain cimport Outgoing
+from kvraft.rpc.users.checks cimport (
+    check_bytes, check_device_id, check_group_id, check_id, check_new_id, check_user_id
+)
+
+cpdef check_send(request)
+cpdef bint is_valid_plain(Outgoing message)
+cdef _check_message(message)
+cdef _check_origin(message_id, sender_id, sender_device_id)
+cdef _check_content(kind, payload)

@@ -1,0 +1,7 @@
+cimport cython
+
+from kvraft.machine.protowire cimport Writer
+from kvraft.node.deliveries.events cimport AckConfirmed, Delivered
+
+@cython.locals(start=Py_ssize_t)
+cdef _write_event(Writer writer, event, headers)

@@ -1,0 +1,17 @@
+cimport cython
+
+from kvraft.api.digest cimport row_change, row_hash
+from kvraft.storage.state.tables cimport Table
+
+cdef class LayeredState:
+    cdef public object history, lacks_room
+    cdef public object _applied, _digest, _floor, _flush, _flushed, _frozen_bytes, _is_closed, _reader, _rewrite
+    cdef Table _active
+    cdef public tuple _frozen
+    cdef dict _cache
+    cdef Py_ssize_t _cache_bytes
+
+    @cython.locals(table=Table, found=object, row=bytes)
+    cpdef get(self, bytes key)
+    cpdef put(self, bytes key, bytes value, bytes previous)
+    cpdef delete(self, bytes key, bytes previous)

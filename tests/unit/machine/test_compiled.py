@@ -1,0 +1,49 @@
+"""Compiled and interpreted nodes produce the same rows and results."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from kvraft.machine import plain
+from tests.unit.machine import varied_log
+
+SEEDS = range(2 * len(varied_log.STARTS))
+
+pytestmark = pytest.mark.slow
+
+
+def replay_in_child(*, pure_python: str) -> list[str]:
+    ran = subprocess.run(
+        [sys.executable, "-m", varied_log.__name__, *map(str, SEEDS)],
+        cwd=Path(__file__).parents[3],
+        env=os.environ | {"KVRAFT_PURE_PYTHON": pure_python},
+        stdout=subprocess.PIPE,
+        text=True,
+        check=True,
+    )
+    return ran.stdout.split()
+
+
+def test_compiled_and_interpreted_digests_are_identical() -> None:
+    is_compiled, *digests = replay_in_child(pure_python="0")
+    if is_compiled != "True":
+        pytest.skip("the compiled modules are missing or stale; run `make install`")
+    assert replay_in_child(pure_python="1") == ["False", *digests]
+
+
+def test_scanning_does_not_change_digests(monkeypatch: pytest.MonkeyPatch) -> None:
+    kinds = Counter[str]()
+    for seed in range(len(varied_log.STARTS)):
+        monkeypatch.setattr(plain, "IS_ENABLED", False)
+        expected = varied_log.replay(seed)
+        monkeypatch.setattr(plain, "IS_ENABLED", True)
+        assert varied_log.replay(seed) == expected
+        kinds += expected[1]
+    covered = {"SendResult", "PutResult", "UserDataResult", "MESSAGE_ID_REUSED", "SEQ_NOT_GIVEN", "overflow"}
+    assert covered <= set(kinds)
