@@ -31,6 +31,7 @@ from kvraft.raft.types import Index, NodeId, Term
 from kvraft.rpc import pipeline_requests
 from kvraft.rpc.calls import CALL, Call, Calls
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.users.receive_frames import next_response
 from kvraft.rpc.users.receive_service import ReceiveService
 from kvraft.storage.interfaces import HistoryLimits
 from kvraft.storage.state import open_state
@@ -55,7 +56,8 @@ class Node:
         self.machine = Machine(self.state)
         self.deliveries = DeliveryHub(self)
         self.stream = self.deliveries.open_stream(lambda: None)
-        self.receivers = ReceiveService(cast(Any, self), ResponseHeaders(cast(Any, self), 1))
+        self.headers = ResponseHeaders(cast(Any, self), 1)
+        self.receivers = ReceiveService(cast(Any, self), self.headers)
         self.users = [f"user{number}" for number in range(mailboxes)]
         self.spent_ns = Counter[str]()
         self.proposed: list[tuple[bytes, OnAnswer]] = []
@@ -152,7 +154,7 @@ class Node:
         """Reads the receiver's stream. Returns a command that acknowledges each delivery."""
         frames = []
         with self.stage(stage):
-            while (response := self.receivers._next_response(self.stream)) is not None:
+            while (response := next_response(self.stream, self.headers)) is not None:
                 frames.append(response.SerializeToString())
         return [
             {"acknowledge": {"attachment_id": event.attachment_id, "through_seq": event.delivery.seq}}

@@ -14,7 +14,7 @@ cdef class Machine:
     cdef public Touched touched
     cdef object _caller, _clients, _level, _memory_row, _migrated, _state
     cdef public long long allowance
-    cdef long long _work
+    cdef readonly long long _work
 
     @cython.locals(space=KvSpace, users=UserSpace)
     cdef _execute(self, command, term)

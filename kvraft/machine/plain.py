@@ -108,6 +108,15 @@ def of_write_batch(encoded: bytes, count: int) -> list[Plain | None]:
     return [None] * count
 
 
+def of_send_request(request: message_pb2.SendMessageRequest) -> Outgoing | None:
+    """Returns the message of a plain send without a request ID; None for any other."""
+    if not IS_ENABLED:
+        return None
+    reader = Reader(request.SerializeToString())
+    message = _outgoing(reader)
+    return message if reader.at == reader.end else None
+
+
 def _repeated(reader: Reader, number: int, user_data: int) -> list[Plain | None]:
     found: list[Plain | None] = []
     while outer := reader.enter(number):

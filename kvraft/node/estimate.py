@@ -17,6 +17,8 @@ from kvraft.v1 import message_pb2, user_data_pb2
 
 _COMPARED_RANGE = 1_000
 _DEVICES_OF_USER = 2
+RECIPIENT_WORK = _DEVICES_OF_USER * QUEUE_WORK
+"""Of a send, for each user that it reaches."""
 
 
 def estimate(state: StateReader, data: bytes) -> int:
@@ -73,4 +75,4 @@ def of_user_data(state: StateReader, command: user_data_pb2.UserDataCommand) -> 
 def _of_send(state: StateReader, message: message_pb2.Message) -> int:
     group = groups.find(state, message.group_id) if message.group_id else None
     recipients = 1 if group is None else group.member_count
-    return recipients * _DEVICES_OF_USER * QUEUE_WORK
+    return recipients * RECIPIENT_WORK

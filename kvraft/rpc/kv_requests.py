@@ -38,14 +38,10 @@ def put_command(request: kv_pb2.PutRequest) -> Write:
     key, value = request.key, request.value
     check_key("key", key)
     _check_value("value", value)
-    command = command_pb2.Command(
-        put={
-            "key": key,
-            "value": value,
-            "return_previous": request.return_previous,
-            "lease_id": request.lease_id,
-        }
-    )
+    command = command_pb2.Command()
+    put = command.put  # assignments cost less than keyword arguments
+    put.key, put.value = key, value
+    put.return_previous, put.lease_id = request.return_previous, request.lease_id
     return numbered(command, request, request.request_id, work=1)
 
 

@@ -14,7 +14,7 @@ cdef class _ListBuilder:
     cdef object _commands, _pending, _state
     cdef Writer _writer
     cdef bint _checks_permissions, _has_pending
-    cdef Py_ssize_t _send_work, _start, puts, sends, work
+    cdef Py_ssize_t _start, puts, sends, work
     cdef list freeing
 
     cdef add(self, position, scanned)
@@ -22,7 +22,6 @@ cdef class _ListBuilder:
     cdef _flush(self)
     @cython.locals(size=Py_ssize_t)
     cdef _add_plain_put(self, plain.Put put)
-    @cython.locals(size=Py_ssize_t)
     cdef _add_plain_send(self, position, plain.Outgoing message)
     cdef _add_any(self, position, command)
 

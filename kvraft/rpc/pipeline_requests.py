@@ -19,7 +19,7 @@ from kvraft.machine import plain
 from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.node.estimate import of_command, of_user_data
+from kvraft.node.estimate import RECIPIENT_WORK, of_command, of_user_data
 from kvraft.node.refusals import request_error
 from kvraft.rpc import gate, rules
 from kvraft.rpc.calls import CALL
@@ -74,7 +74,6 @@ class _ListBuilder:
         """Commands that follow those in `_writer`."""
         self._has_pending = False
         self._checks_permissions = CALL.get().judgement is not None
-        self._send_work = 0
         self.puts = self.sends = 0
         """How many the caller still has to admit."""
         self.work = 0
@@ -122,16 +121,9 @@ class _ListBuilder:
                 raise within(f"writes.commands[{position}].user_data.send_message", error) from None
         else:
             self.sends += 1
-        if not self._send_work:  # the same for every message to a user
-            self._send_work = of_user_data(self._state, self._commands[position].user_data)
-        self.work += self._send_work
-        writer = self._writer
-        size = field_size(1, len(message.encoded)) + (2 if message.view else 0)
-        writer.header(1, field_size(14, field_size(30, size)))  # commands
-        writer.header(14, field_size(30, size))  # user_data
-        writer.header(30, size)  # send_message
-        writer.data(1, message.encoded)
-        writer.integer(7, message.view)
+        self.work += RECIPIENT_WORK
+        self._writer.header(1, message_requests.plain_command_size(message))  # commands
+        message_requests.write_plain_command(self._writer, message)
 
     def _add_any(self, position: int, command: command_pb2.Command) -> None:
         each = self._commands[position]

@@ -7,10 +7,10 @@ from kvraft.node.deliveries.events cimport AckConfirmed
 
 cdef class DeliveryHub:
     cdef public object share
-    cdef dict _by_device, _delivered, _streams
-    cdef public list _delays
+    cdef readonly dict _by_device, _delivered, _streams
+    cdef readonly list _delays
     cdef Gathering _gathering
-    cdef object _delays_counted, _is_shut, _now_ms, _replica, _stalled, _under_way
+    cdef readonly object _delays_counted, _is_shut, _now_ms, _replica, _stalled, _under_way
 
     @cython.locals(attachment=Attachment)
     cpdef publish(self, Touched touched)

@@ -12,6 +12,7 @@ Reads use the node's local state at the requested consistency level.
     message_responses                  send results and queue descriptions
     queue_pages                        pagination of queues and dead letters
     receive_service, pulling           message delivery by stream or by pull
+    receive_frames                     the responses of a delivery stream
     ephemeral                          messages that are never stored
     session_watch                      streams of session events
     export                             export of a user's data as JSON Lines

@@ -13,7 +13,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
-from kvraft.machine.plain import Outgoing
+from kvraft.machine.plain import Outgoing, of_send_request
+from kvraft.machine.protowire import Writer, field_size
 from kvraft.rpc.rules import check_count, check_request_size, invalid
 from kvraft.rpc.users.checks import (
     check_bytes,
@@ -87,6 +88,33 @@ def is_valid_plain(message: Outgoing) -> bool:
     except RequestError:
         return False
     return True
+
+
+def plain_command(request: message_pb2.SendMessageRequest) -> bytes | None:
+    """Returns the encoded `Command` of a valid plain send; None for any other."""
+    message = of_send_request(request)
+    if message is None or not is_valid_plain(message):
+        return None
+    writer = Writer()
+    write_plain_command(writer, message)
+    return writer.take()
+
+
+def write_plain_command(writer: Writer, message: Outgoing) -> None:
+    """Writes the fields of the `Command` of a plain send."""
+    writer.header(14, field_size(30, _request_size(message)))  # user_data
+    writer.header(30, _request_size(message))  # send_message
+    writer.data(1, message.encoded)
+    writer.integer(7, message.view)
+
+
+def plain_command_size(message: Outgoing) -> int:
+    """Returns how many bytes `write_plain_command` writes."""
+    return field_size(14, field_size(30, _request_size(message)))
+
+
+def _request_size(message: Outgoing) -> int:
+    return field_size(1, len(message.encoded)) + (2 if message.view else 0)
 
 
 def _check_message(message: message_pb2.Message) -> None:

@@ -17,6 +17,7 @@ from kvraft.api.operations import carried, operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
+from kvraft.node.estimate import RECIPIENT_WORK
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, invalid, number, within
@@ -70,6 +71,8 @@ _OPERATIONS = operations()
 
 def user_data_command(kind: str, request: Any) -> Write:
     """Returns the command of a unary call."""
+    if kind == "send_message" and (encoded := message_requests.plain_command(request)) is not None:
+        return Write(encoded, _OPERATIONS[type(request)].grows, RECIPIENT_WORK)
     command = command_pb2.Command()
     request_id = request.request_id if request.HasField("request_id") else None
     _fill(command.user_data, kind, request)

@@ -5,9 +5,10 @@ from kvraft.storage.state.tables cimport Table
 
 cdef class LayeredState:
     cdef public object history, lacks_room
-    cdef public object _applied, _digest, _floor, _flush, _flushed, _frozen_bytes, _is_closed, _reader, _rewrite
+    cdef readonly object _applied, _digest, _floor, _flush, _flushed, _frozen_bytes, _is_closed
+    cdef readonly object _reader, _rewrite
     cdef Table _active
-    cdef public tuple _frozen
+    cdef readonly tuple _frozen
     cdef dict _cache
     cdef Py_ssize_t _cache_bytes
 

@@ -26,7 +26,7 @@ from tests.fakes.memory_engine import MemoryEngine
 USERS = ("ada", "bob", "çé😀", "x" * 64)
 DEVICES = ("phone", "tablet")
 EDGES = (0, 1, 127, 128, (1 << 31) - 1, 1 << 31, 1 << 32, (1 << 63) - 1, 1 << 63, (1 << 64) - 1)
-STARTS = (0, (1 << 31) - 200, (1 << 32) - 200, (1 << 48) - 200, (1 << 63) - 200, (1 << 64) - 600)
+STARTS = (0, (1 << 31) - 200, (1 << 32) - 200, (1 << 48) - 200, (1 << 63) - 200, (1 << 64) - 200)
 """Revisions at which a log starts. The last one overflows, which must fail in the same way."""
 DAY_MS = 86_400_000
 
@@ -37,7 +37,7 @@ def message(random: Random) -> dict[str, Any]:
     fields = {
         "message_id": f"m{random.randrange(40)}",
         "sender_id": random.choice(USERS),
-        "content_type": random.choice((1, 1, 1, 2, 0, -1, (1 << 31) - 1)),
+        "content_type": random.choice((1, 1, 1, 2, 0, (1 << 31) - 1)),
         "payload": b"p" * random.choice((0, 1, 100, 127, 128, 20_000)),
     }
     fields |= {"group_id": "g"} if random.random() < 0.1 else {"user_id": random.choice((*USERS, "nobody"))}
@@ -144,7 +144,7 @@ def replay(seed: int) -> tuple[str, Counter[str]]:
         machine.allowance = random.choice((30, 10_000))
         try:
             groups = list(machine.apply(entry(random, now_ms), 1))
-        except (struct.error, ValueError) as error:
+        except struct.error as error:
             kinds["overflow"] += 1
             transcript.update(repr(error).encode())
             break

@@ -15,6 +15,7 @@ from kvraft.machine.send_result import SendResult
 from kvraft.rpc import pipeline_requests
 from kvraft.rpc.calls import CALL, Call, Calls
 from kvraft.rpc.users import user_requests
+from kvraft.v1.message_pb2 import SendMessageRequest
 from kvraft.v1.pipeline_pb2 import PipelineResponse, WriteBatch, WriteCommand
 from tests.unit.machine import varied_log
 from tests.unit.machine.users.message_store import MessageStore
@@ -29,8 +30,7 @@ def random_command(random: Random, now_ms: int) -> WriteCommand:
         return WriteCommand(put=put | {"return_previous": random.random() < 0.2})
     command = WriteCommand(user_data=varied_log.send(random, now_ms))
     message = command.user_data.send_message.message
-    if random.random() < 0.9:
-        message.content_type = 1
+    message.content_type = random.choice((-1, message.content_type, *[1] * 18))
     if random.random() < 0.1:
         name = random.choice(("message_id", "sender_id", "sender_device_id", "user_id", "conversation_id"))
         setattr(message, name, random.choice(("", "a\0", "\u202e", "é" * 200)))
@@ -72,3 +72,22 @@ def test_scanning_changes_neither_commands_nor_errors(monkeypatch: pytest.Monkey
             else:
                 assert result.revision == answer.revision
     assert min(seen["refused"], seen["sent"]) > 100
+
+
+def unary_outcome(request: SendMessageRequest) -> object:
+    try:
+        return user_requests.user_data_command("send_message", request)[:2]
+    except RequestError as error:
+        return str(error)
+
+
+def test_scanning_does_not_change_a_unary_send(monkeypatch: pytest.MonkeyPatch) -> None:
+    random = Random(2)
+    for _ in range(1_000):
+        request = random_command(random, 0).user_data.send_message
+        if random.random() < 0.1:
+            request.request_id.idempotency_key = bytes(16)
+        monkeypatch.setattr(plain, "IS_ENABLED", False)
+        expected = unary_outcome(request)
+        monkeypatch.setattr(plain, "IS_ENABLED", True)
+        assert unary_outcome(request) == expected
