@@ -23,6 +23,8 @@ DEVICE = "phone"
 
 EXPECTED = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED}
 """The statuses that kills, deadlines and cancellations cause."""
+INTERRUPTED_WRITE = (grpc.StatusCode.INTERNAL, "Internal error from Core")
+"""grpc.aio itself reports this if a stream ends during a write."""
 
 
 class SoakLoad:
@@ -74,7 +76,7 @@ class SoakLoad:
                 code = grpc.StatusCode.CANCELLED
             elif isinstance(result, grpc.aio.AioRpcError):
                 code = result.code()
-                if code not in EXPECTED:
+                if code not in EXPECTED and (code, result.details()) != INTERRUPTED_WRITE:
                     self.unexpected.append(f"{name}: {code.name}: {result.details()}")
             elif isinstance(result, BaseException):
                 raise result
