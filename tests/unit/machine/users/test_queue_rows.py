@@ -46,3 +46,10 @@ def test_the_answer_to_a_send_is_kept_and_goes_with_an_erasure() -> None:
     for answer in (Answer(8, result), Answer(8, among_puts)):
         assert decode_answer(encode_answer(answer)) == answer
         assert tells_of_users(encode_answer(answer), before=9) == 8
+
+
+def test_the_short_form_of_a_queue_row_is_a_prefix_of_the_full_form() -> None:
+    counters = (1 << 40, 1_790_000_000_000, 3, 1 << 20, 5, 6)
+    short, full = QueueRow(*counters).encode(), QueueRow(*counters, skipped=1).encode()
+    assert short == full[:40].rstrip(b"\0")
+    assert QueueRow.decode(short) == QueueRow(*counters)
