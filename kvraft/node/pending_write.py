@@ -7,12 +7,13 @@ that promises no more than these.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TypeGuard
 
 from kvraft.raft.messages import AppendEntriesAccepted, Message
 from kvraft.raft.ready import Ready
-from kvraft.raft.types import Entry, HardState, Index
-from kvraft.storage.interfaces import InstalledSnapshot
+from kvraft.raft.types import Entry, HardState, Index, Standing
+from kvraft.storage.interfaces import InstalledSnapshot, LogWrite
 
 
 class PendingWrite:
@@ -54,6 +55,14 @@ class PendingWrite:
                 del self.entries[max(0, first - self.entries[0].index) :]
             self.entries.extend(ready.entries)
             self._drop_broken_promises(first)
+
+    def record(self, current: HardState) -> LogWrite:
+        """Returns what to append to the log. `current` is the algorithm's hard state."""
+        hard_state = self.hard_state
+        if self.snapshot is not None:
+            # In one record: whoever has the leader's state is of full standing, also if it stops right after.
+            hard_state = replace(hard_state or current, standing=Standing.MEMBER)
+        return LogWrite(installed_snapshot=self.snapshot, hard_state=hard_state, entries=tuple(self.entries))
 
     def take_hard_state(self) -> PendingWrite:
         """Returns the part that depends on neither the snapshot nor the entries after it, as a write of its

@@ -11,7 +11,6 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 
 from kvraft.api import errors
@@ -58,7 +57,7 @@ from kvraft.raft.progress import LONG_AGO_MS
 from kvraft.raft.ready import Ready, Role, RoleChange
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import NodeId, Standing
-from kvraft.storage.interfaces import InstalledSnapshot, LogStorage, LogWrite, ReadableState, StateStore
+from kvraft.storage.interfaces import InstalledSnapshot, LogStorage, ReadableState, StateStore
 
 
 class Replica:
@@ -120,6 +119,7 @@ class Replica:
         self.applying = Applying(self)
         self._next_write = PendingWrite()
         self._current_write: PendingWrite | None = None
+        self._applies_after_write = False
         self._leaderless_since_ms: int | None = now_ms
         self._housekeeping_due_ms = now_ms
         if self.raft.standing is Standing.DIVERGED:
@@ -256,6 +256,7 @@ class Replica:
         they are committed now (`has_work`)."""
         write, self._current_write = self._current_write, None
         assert write is not None
+        self._applies_after_write = False
         if write.snapshot is not None:
             self._install(write.snapshot)
         self._send_all(write.messages)
@@ -292,7 +293,12 @@ class Replica:
     @property
     def has_work(self) -> bool:
         """Whether another turn is due at once."""
-        return bool(self._inbox or self.applying) or (self.raft.has_unapplied and self.has_memory)
+        may_apply = bool(self.applying) or (self.raft.has_unapplied and self.has_memory)
+        return bool(self._inbox) or (may_apply and not self._applies_after_write)
+
+    @property
+    def _follows_commits(self) -> bool:
+        return self.watches.share.taken > 0 or bool(self.queue_waiters) or self.reads.waits
 
     @property
     def has_memory(self) -> bool:
@@ -414,14 +420,19 @@ class Replica:
             self._leading.follow_proposals(ready)
         self._send_all(ready.messages)
         self._collect_write(ready)
+        was_idle = self._current_write is None
         self._start_write()
+        # Applying holds the GIL that the log's thread needs to start, and the leader waits for that write.
+        has_waiters = self.leads or self.proposals.in_flight > 0 or self._follows_commits
+        self._applies_after_write = was_idle and self._current_write is not None and not has_waiters
         if has_outcomes:
             self._leading.report_proposals(ready)
             self.membership.report(ready)
         self.applying.add(ready.committed, now_ms)
         for order in ready.send_snapshots:
             self.applying.then(partial(self._peers.send_snapshot, order), of_any_state=False)
-        self.applying.go_on(now_ms)
+        if not self._applies_after_write:
+            self.applying.go_on(now_ms)
         if ready.confirmed_reads or ready.failed_reads:
             self._leading.report_reads(ready)
         if self.reads.in_flight:
@@ -431,8 +442,7 @@ class Replica:
         for message in messages:
             if isinstance(message, HeartbeatResponse):
                 message.wall_ms, message.fullness = self._wall_ms, self.growth.own
-                is_watched = self.watches.share.taken > 0
-                message.follows_commits = is_watched or bool(self.queue_waiters) or self.reads.waits
+                message.follows_commits = self._follows_commits
             self._peers.send(message)
 
     def _collect_write(self, ready: Ready) -> None:
@@ -454,17 +464,7 @@ class Replica:
             self._send_all(write.messages)
             return
         self._current_write = write
-        hard_state = write.hard_state
-        if write.snapshot is not None:
-            # In one record: whoever has the leader's state is of full standing, also if it stops right after.
-            hard_state = replace(hard_state or self.raft.hard_state, standing=Standing.MEMBER)
-        self._disk.write_log(
-            LogWrite(
-                installed_snapshot=write.snapshot,
-                hard_state=hard_state,
-                entries=tuple(write.entries),
-            )
-        )
+        self._disk.write_log(write.record(self.raft.hard_state))
 
     def _install(self, snapshot: InstalledSnapshot) -> None:
         """Makes the received state the state, as the log says now."""

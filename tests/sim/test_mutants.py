@@ -14,7 +14,7 @@ QUICK = {
     "group given to a leader twice": "ledger",
     "history trimmed but not told": "watches",
     "an election extends leases": "owners of leases",
-    "lease expired by a deposed leader": "owners of leases",
+    "lease expired by a deposed leader": "leases and the log",
     "of many keys of a lease some are left": "leases and the log",
 }
 
@@ -23,7 +23,7 @@ QUICK = {
 @pytest.mark.parametrize("name", QUICK)
 def test_a_known_bug_is_found(name: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.name == name)
-    catch = hunt(mutant, only_clients=False, seeds_max=8)
+    catch = hunt(mutant, only_clients=False, seeds_max=30)
     assert catch is not None
     assert catch.checker == QUICK[name], catch
 

@@ -453,3 +453,17 @@ def test_a_snapshot_that_was_to_be_sent_is_not_taken_of_another_state(node: Surr
         node.replica._carry_out(Ready(send_snapshots=[order]), node.now_ms)
     node.finish_write()  # and `Surroundings.send_snapshot` is not called
     assert node.replica.store.applied.index == SNAPSHOT.index
+
+
+@pytest.mark.parametrize(("has_waiter", "applied_during_write"), [(False, 0), (True, 1)])
+def test_a_follower_without_waiters_applies_after_the_write_that_it_has_just_started(
+    node: Surroundings, has_waiter: bool, applied_during_write: int
+) -> None:
+    node.turn(append(1, entry(1, 1), after=0, after_term=0, commit=0))
+    node.finish_write()
+    if has_waiter:
+        node.submit(PUT)
+    node.turn(append(1, entry(2, 1), after=1, after_term=1, commit=1))
+    assert node.replica.state.applied.index == applied_during_write
+    node.finish_write()
+    assert node.replica.state.applied.index == 1
