@@ -7,6 +7,6 @@ cdef class SendResult:
 
     cpdef add_device(self, str device_id, seq, str user_id=*)
     @cython.locals(header=Py_ssize_t)
-    cpdef write_for_sender(self, Writer writer)
+    cpdef write_for_sender(self, Writer writer, bytes header_fields=*)
 
 cpdef SendResult accepted(outcome, revision, accept_ms, queued_devices)

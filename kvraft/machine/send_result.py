@@ -37,10 +37,12 @@ class SendResult:
     def accept_ms(self) -> int:
         return int(_HEAD.unpack_from(self.packed)[3])
 
-    def write_for_sender(self, writer: Writer) -> int:
-        """Like `tell_sender`, but writes the fields of the SendMessageResponse in encoded form."""
+    def write_for_sender(self, writer: Writer, header_fields: bytes = b"") -> int:
+        """Like `tell_sender`, but writes the fields of the SendMessageResponse in encoded form.
+        `header_fields` is an encoded ResponseHeader without a revision."""
         is_duplicate, _, revision, accept_ms, _ = _HEAD.unpack_from(self.packed)
         header = writer.begin(1)
+        writer.fields(header_fields)
         writer.integer(5, revision)
         writer.end(header)
         writer.timestamp(2, accept_ms)

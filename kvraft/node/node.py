@@ -43,6 +43,9 @@ from kvraft.v1 import cluster_pb2
 GATHER_S_PER_CALLER = 0.0003
 GATHER_S_MAX = 0.005
 """How long requests gather. Longer batches no better: by then the callers themselves are the limit."""
+GATHER_SHARE = 0.5
+"""Gathering ends early once this share of the callers has arrived. Two batches then alternate, so the
+callers prepare one while the cluster commits the other."""
 LONE_CALLERS = 2
 """Up to so many callers are not worth waiting for."""
 CROWD_HALF_LIFE_S = 0.2
@@ -96,7 +99,10 @@ class Node:
         self._crowd = 0.0
         """How many callers are about."""
         self._crowd_seen = 0.0
-        self._is_gathering = False
+        self._gathering: asyncio.TimerHandle | None = None
+        """Ends the wait for more requests; None while turns take them."""
+        self._arrived = 0
+        """Requests since the last turn that took them."""
         self.pending_bytes = Share(self.replica.settings.waiting_bytes_max)
         """Of the bytes of commands that are not answered."""
 
@@ -184,9 +190,9 @@ class Node:
     def when_fresh(self, on_fresh: OnFresh) -> None:
         self.replica.read(now_ms=self.now_ms(), on_fresh=on_fresh)
 
-    def collect(self, submit: Callable[[], None], *, callers: int) -> None:
+    def collect(self, submit: Callable[[], None], *, arrived: int, callers: int) -> None:
         self._collectors[submit] = None
-        self.gather(callers)
+        self.gather(arrived=arrived, callers=callers)
 
     async def fresh(self) -> None:
         """Waits until the state may be read linearizably. Raises RequestError."""
@@ -356,11 +362,11 @@ class Node:
             return
         replica, began_s = self.replica, time.perf_counter()
         try:
-            if self._collectors and not self._is_gathering:
-                collectors, self._collectors = self._collectors, {}
+            if take_requests := self._gathering is None:
+                collectors, self._collectors, self._arrived = self._collectors, {}, 0
                 for submit in collectors:
                     submit()
-            replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=not self._is_gathering)
+            replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=take_requests)
         except Exception as error:  # noqa: BLE001 - `own` raises it
             self.fail(error)
             return
@@ -373,20 +379,17 @@ class Node:
             self._timer = self._loop.call_at(deadline_s, self._on_timer, context=self._context)
             self._timer_s = deadline_s
 
-    def gather(self, callers: int = 0) -> None:
+    def gather(self, *, arrived: int = 1, callers: int = 0) -> None:
         """Requests were posted to the replica, by a client or on behalf of another node's: a turn will
         take them, together with those that come right after. `callers` wait outside the replica."""
-        if self._is_gathering:
-            if callers > self._crowd:
-                self._crowd, self._crowd_seen = callers, self._loop.time()
-            return
-        self._count_crowd(callers)
-        if self._crowd <= LONE_CALLERS:
-            self.wake()
-        else:
-            self._is_gathering = True
+        self._arrived += arrived
+        if self._gathering is None or callers > self._crowd:
+            self._count_crowd(callers)
+        if self._crowd <= LONE_CALLERS or self._arrived >= self._crowd * GATHER_SHARE:
+            self._end_gathering()
+        elif self._gathering is None:
             delay_s = min(GATHER_S_MAX, self._crowd * GATHER_S_PER_CALLER)
-            self._loop.call_later(delay_s, self._end_gathering, context=self._context)
+            self._gathering = self._loop.call_later(delay_s, self._end_gathering, context=self._context)
 
     def _count_crowd(self, callers: int = 0) -> None:
         waiting = max(callers, self.replica.proposals.in_flight + self.replica.reads.in_flight)
@@ -395,8 +398,10 @@ class Node:
         self._crowd, self._crowd_seen = max(waiting, self._crowd * forgotten), now
 
     def _end_gathering(self) -> None:
-        self._count_crowd()
-        self._is_gathering = False
+        if self._gathering is not None:
+            self._gathering.cancel()
+            self._gathering = None
+            self._count_crowd()
         self.wake()
 
     def _on_timer(self) -> None:

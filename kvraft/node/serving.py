@@ -74,9 +74,9 @@ class Serving(Protocol):
         """Like `fresh`, with a callback that reads the state before it returns. For `collect` callbacks."""
         ...
 
-    def collect(self, submit: Callable[[], None], *, callers: int) -> None:
-        """Calls `submit` once, just before the next turn that takes requests. `callers` is the number of
-        calls in flight behind it, which determines how long the node waits for more."""
+    def collect(self, submit: Callable[[], None], *, arrived: int, callers: int) -> None:
+        """Calls `submit` once, just before the next turn that takes requests. The numbers of calls that
+        have just `arrived` and of all `callers` in flight determine how long the node waits for more."""
         ...
 
     @staticmethod

@@ -43,6 +43,10 @@ class Share:
         """Returns whether `amount` more would leave to the others as much as the connection then holds."""
         return self._held.get(connection, 0) + amount <= self._limit - self._taken - amount
 
+    def room(self, connection: str) -> int:
+        """Returns the largest amount that the connection may take."""
+        return (self._limit - self._taken - self._held.get(connection, 0)) // 2
+
     def take(self, connection: str, amount: int = 1) -> bool:
         """Takes `amount`, if there is room for it."""
         if not self.has_room(connection, amount):

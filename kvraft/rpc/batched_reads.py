@@ -53,7 +53,7 @@ class BatchedReads:
         if gets:
             self._collected.append((group, gets))
             self._in_flight += len(gets)
-            self._node.collect(self._submit, callers=self._in_flight)
+            self._node.collect(self._submit, arrived=len(gets), callers=self._in_flight)
 
     def _submit(self) -> None:
         collected, self._collected = self._collected, []

@@ -15,9 +15,10 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import BATCH_COMMANDS_MAX
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
-from kvraft.internal.v1 import command_pb2
 from kvraft.machine.caller import Caller
-from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.protowire import Writer
+from kvraft.machine.results import Answer, Failed, ListResult, PutResult
+from kvraft.machine.send_result import SendResult
 from kvraft.node.estimate import estimate
 from kvraft.node.proposals import HEAVY_WORK_MIN
 from kvraft.node.refusals import request_error
@@ -26,6 +27,7 @@ from kvraft.rpc import gate
 from kvraft.rpc.call_group import CallGroup
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.writes import TRANSLATIONS
+from kvraft.v1.message_pb2 import SEND_VIEW_SERVICE
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -65,18 +67,21 @@ class BatchedWrites:
         node, call = self._node, group.call
         to_command, pending = TRANSLATIONS[type(requests[0][1])].to_command, node.pending_bytes
         growing = self._listed.setdefault((call.caller, True), [])
-        accepted = 0
+        accepted, room_bytes = 0, pending.room(call.connection)
+        taken_bytes = 0
         for stream, request in requests:
             try:
                 gate.admit(operation, request, call)
                 command, grows_state, work = to_command(request)
                 work = work or estimate(node.state, command)
-                if not pending.take(call.connection, len(command) + COMMAND_OVERHEAD_BYTES):
+                size_bytes = len(command) + COMMAND_OVERHEAD_BYTES
+                if taken_bytes + size_bytes > room_bytes:
                     raise errors.overloaded(pending.refusal(call.connection, "bytes of pending commands"))
             except Exception as error:  # noqa: BLE001 - becomes the status of this call
                 group.fail(stream, error)
                 continue
             accepted += 1
+            taken_bytes += size_bytes
             write = _Write(group, stream, request, command, work)
             if work > LIGHT_WORK_MAX or request.HasField("request_id"):
                 self._single.append((write, grows_state))
@@ -86,56 +91,61 @@ class BatchedWrites:
                 self._listed.setdefault((call.caller, False), []).append(write)
         if accepted < len(requests):
             group.settle()
-        self._in_flight += accepted
-        node.collect(self._submit, callers=self._in_flight)
+        if accepted:
+            pending.add(call.connection, taken_bytes)
+            self._in_flight += accepted
+            node.collect(self._submit, arrived=accepted, callers=self._in_flight)
 
     def _submit(self) -> None:
         listed, single, self._listed, self._single = self._listed, self._single, {}, []
         for write, grows_state in single:
-            self._submit_lists([write], grows_state=grows_state)
+            self._submit_lists([write], grows_state)
         for (_, grows_state), writes in listed.items():
-            self._submit_lists(writes, grows_state=grows_state)
+            self._submit_lists(writes, grows_state)
 
-    def _submit_lists(self, writes: Sequence[_Write], *, grows_state: bool) -> None:
+    def _submit_lists(self, writes: list[_Write], grows_state: bool) -> None:
         taken: list[_Write] = []
         work = size_bytes = 0
         for write in writes:
             if write.stream.is_finished:
                 self._release(write)
                 write.group.drop()
+                write.group.settle()
                 continue
             is_full = len(taken) == BATCH_COMMANDS_MAX or size_bytes >= LIST_BYTES_MAX
             if taken and (is_full or work + write.work >= HEAVY_WORK_MIN):
-                self._propose(taken, work, grows_state=grows_state)
+                self._propose(taken, work, grows_state)
                 taken, work, size_bytes = [], 0, 0
             taken.append(write)
             work += write.work
             size_bytes += len(write.command)
         if taken:
-            self._propose(taken, work, grows_state=grows_state)
+            self._propose(taken, work, grows_state)
 
-    def _propose(self, writes: Sequence[_Write], work: int, *, grows_state: bool) -> None:
+    def _propose(self, writes: list[_Write], work: int, grows_state: bool) -> None:
         if len(writes) == 1:
-            command = writes[0].command
+            write = writes[0]
+            command = write.command
         else:
-            whole = command_pb2.Command()
-            add = whole.list.commands.add
+            writer = Writer()
             for write in writes:
-                add().MergeFromString(write.command)
-            command = whole.SerializeToString()
-        groups = dict.fromkeys([write.group for write in writes])
+                writer.data(1, write.command)  # CommandList.commands
+            commands = writer.take()
+            writer.data(7, commands)  # Command.list
+            command = writer.take()
+        groups = list(dict.fromkeys([write.group for write in writes]))
         self._node.propose(
             command,
-            caller=writes[0].group.call.caller,
+            caller=groups[0].call.caller,
             grows_state=grows_state,
             work=work,
-            traces=tuple(trace for group in groups for trace in group.traces),
-            on_outcome=partial(self._answer, writes, list(groups), grows_state),
+            traces=tuple([trace for group in groups for trace in group.traces]),
+            on_outcome=partial(self._answer, writes, groups, grows_state),
         )
 
     def _answer(
         self,
-        writes: Sequence[_Write],
+        writes: list[_Write],
         groups: Sequence[CallGroup],
         grows_state: bool,
         outcome: Answer | RequestError,
@@ -148,47 +158,60 @@ class BatchedWrites:
                 self._release(write)
                 write.group.fail(write.stream, outcome)
         elif isinstance(outcome.result, ListResult):
-            self._respond(self._without_skipped(writes, outcome.result.answers, grows_state=grows_state))
+            answers = outcome.result.answers
+            self._respond(self._without_skipped(writes, answers, grows_state=grows_state), answers)
         else:
-            self._respond([(write, outcome) for write in writes])
+            self._respond(writes, [outcome] * len(writes))
         for group in groups:
             group.settle()
 
     def _without_skipped(
-        self, writes: Sequence[_Write], answers: Sequence[Answer], *, grows_state: bool
-    ) -> list[tuple[_Write, Answer]]:
+        self, writes: list[_Write], answers: Sequence[Answer], *, grows_state: bool
+    ) -> list[_Write]:
         """Proposes again, alone, the commands that exceeded the budget of their list and were not applied."""
-        answered = list(zip(writes, answers, strict=True))
-        kept = len(answered)
+        kept = len(writes)
         while kept and _is_skipped(answers[kept - 1]):
             kept -= 1
-        if kept < len(answered):
+        if kept < len(writes):
             self._single += [(write, grows_state) for write in writes[kept:]]
-            self._node.collect(self._submit, callers=self._in_flight)
-        return answered[:kept]
+            self._node.collect(self._submit, arrived=len(writes) - kept, callers=self._in_flight)
+        return writes[:kept]
 
-    def _respond(self, answered: Sequence[tuple[_Write, Answer]]) -> None:
-        header = self._headers.at(0)
-        for write, answer in answered:
+    def _respond(self, writes: list[_Write], answers: Sequence[Answer]) -> None:
+        header, writer = self._headers.at(0).SerializeToString(), Writer()
+        for position, write in enumerate(writes):
             self._release(write)
-            request, result = write.request, answer.result
             try:
-                if type(result) is Failed:
-                    raise request_error(result)
-                response: Any = TRANSLATIONS[type(request)].to_response(request, result)
-                own = response.header
-                header.revision = own.revision or answer.revision  # a duplicate has its first revision
-                own.CopyFrom(header)
-                data = response.SerializeToString()
+                response = _encode(write.request, answers[position], header, writer)
             except Exception as error:  # noqa: BLE001 - becomes the status of this call
                 write.group.fail(write.stream, error)
             else:
-                write.group.respond(write.stream, data)
+                write.group.respond(write.stream, response)
 
     def _release(self, write: _Write) -> None:
         self._in_flight -= 1
-        size_bytes = len(write.command) + COMMAND_OVERHEAD_BYTES
-        self._node.pending_bytes.give_back(write.group.call.connection, size_bytes)
+        write.group.released_bytes += len(write.command) + COMMAND_OVERHEAD_BYTES
+
+
+def _encode(request: Any, answer: Answer, header: bytes, writer: Writer) -> bytes:
+    """Returns the response to a write; the two most frequent ones without protobuf objects. `header` is
+    encoded, without a revision. Raises RequestError."""
+    result = answer.result
+    if isinstance(result, SendResult) and request.view != SEND_VIEW_SERVICE:
+        result.write_for_sender(writer, header)
+        return writer.take()
+    if isinstance(result, PutResult) and result.previous is None:
+        start = writer.begin(1)  # PutResponse.header
+        writer.fields(header)
+        writer.integer(5, answer.revision)
+        writer.end(start)
+        return writer.take()
+    if isinstance(result, Failed):
+        raise request_error(result)
+    response: Any = TRANSLATIONS[type(request)].to_response(request, result)
+    response.header.MergeFromString(header)
+    response.header.revision = response.header.revision or answer.revision  # a duplicate has its first one
+    return bytes(response.SerializeToString())
 
 
 def _is_skipped(answer: Answer) -> bool:

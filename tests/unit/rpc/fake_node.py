@@ -290,7 +290,7 @@ class FakeNode:
         ((answer,),) = (applied.answers for applied in self.apply(batch))
         on_answer(answer)
 
-    def collect(self, submit: Callable[[], None], *, callers: int) -> None:
+    def collect(self, submit: Callable[[], None], *, arrived: int, callers: int) -> None:
         if not self._collectors:
             asyncio.get_running_loop().call_later(self.gather_s, self._submit_collected)
         self._collectors[submit] = None

@@ -32,7 +32,7 @@ class Batch:
         self.kv = [kv_pb2_grpc.KvServiceStub(channel) for channel in channels]
         self.messages = [message_pb2_grpc.MessageServiceStub(channel) for channel in channels]
         self._collected = {}
-        self.node.collect = lambda submit, callers: self._collected.setdefault(submit)
+        self.node.collect = lambda submit, **_: self._collected.setdefault(submit)
         self.node.log.clear()
 
     async def release(self, waiting):
