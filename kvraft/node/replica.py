@@ -63,6 +63,8 @@ from kvraft.storage.interfaces import InstalledSnapshot, LogStorage, ReadableSta
 class Replica:
     """A member of the cluster, without its surroundings."""
 
+    _applies_after_write = False
+
     def __init__(
         self,
         *,
@@ -119,7 +121,6 @@ class Replica:
         self.applying = Applying(self)
         self._next_write = PendingWrite()
         self._current_write: PendingWrite | None = None
-        self._applies_after_write = False
         self._leaderless_since_ms: int | None = now_ms
         self._housekeeping_due_ms = now_ms
         if self.raft.standing is Standing.DIVERGED:
