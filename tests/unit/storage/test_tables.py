@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvraft import compiled
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.state import LayeredState
@@ -50,6 +51,7 @@ def test_one_over_another_is_their_rows_in_order(
 
 
 @pytest.mark.parametrize("freezes_for", ["flush", "view"])
+@pytest.mark.skipif(compiled.in_use(), reason="reads an attribute that is private to the C type")
 def test_a_frozen_table_is_in_order_before_another_thread_looks(freezes_for: str) -> None:
     """Else two threads would put it in order at once."""
     state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))

@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft import compiled
 from kvraft.machine.users import keys
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.machine.users.owned_state import slot_of_owner
 
 
+@pytest.mark.skipif(compiled.in_use(), reason="the ownership check inspects Python frames")
 def test_a_row_of_somebody_else_is_noticed() -> None:
     store = MessageStore()
     store.state.slot = slot_of_owner(store.request(user_id="bob"))
