@@ -8,6 +8,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 import grpc
 
+from kvraft.api.copyable import Copyable
 from kvraft.transport.nghttp2 import Fields
 
 Metadata = Iterable[tuple[str, str | bytes]]
@@ -37,7 +38,7 @@ _PRINTABLE = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) != "%"
 _CODES = {b"%d" % code.value[0]: code for code in grpc.StatusCode}
 
 
-class StatusError(Exception):
+class StatusError(Copyable):
     """The transport ends a call with this status."""
 
     def __init__(self, code: grpc.StatusCode, details: str) -> None:
