@@ -6,8 +6,9 @@ import asyncio
 from types import TracebackType
 from typing import Self
 
-ANSWER_BYTES_MIN = 100
-"""What is less may be HTTP/2's own."""
+ANSWER_BYTES_MIN = 50
+"""In a TLS record, more than a PING or WINDOW_UPDATE frame and less than the smallest response. A higher value
+would wait for a second response, which a client with all its calls in one batch never requests."""
 
 
 class LossyLink:
