@@ -7,8 +7,8 @@ from types import TracebackType
 from typing import Self
 
 ANSWER_BYTES_MIN = 50
-"""In a TLS record, more than a PING or WINDOW_UPDATE frame and less than the smallest response. A higher value
-would wait for a second response, which a client with all its calls in one batch never requests."""
+"""In a TLS record, more than a PING or WINDOW_UPDATE frame and less than the smallest response. A higher
+value would wait for a second response, which a client with all its calls in one batch never requests."""
 
 
 class LossyLink:

@@ -184,7 +184,7 @@ def test_pem_files_from_windows_are_accepted(
     files: Files, encoding: str, has_memfd: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not has_memfd:
-        monkeypatch.delattr(os, "memfd_create")
+        monkeypatch.delattr(os, "memfd_create", raising=False)  # some builds lack it
     for path in files.directory.parent.rglob("*.pem"):
         path.write_text(path.read_text(), encoding=encoding, newline="\r\n")
     assert peers_connect(files.start())
