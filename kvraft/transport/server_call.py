@@ -21,6 +21,10 @@ from kvraft.transport.messages import EOF, Messages
 from kvraft.transport.nghttp2 import Fields, Stream
 from kvraft.transport.request_head import RequestHead
 
+REFUSAL_DELAY_S = 0.02
+"""Lets a client finish its first write before its stream is refused. If the two cross, `grpc.aio` replaces
+the status with an internal error, and the caller loses the reason and whether anything was applied."""
+
 _log = structlog.get_logger(__name__)
 _ENCODINGS = {grpc.Compression.Gzip: b"gzip", grpc.Compression.Deflate: b"deflate"}
 
@@ -187,6 +191,8 @@ class ServerCall(Messages):
         self._connection.flush_soon()
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailers: Metadata = ()) -> NoReturn:
+        if not self._has_headers and not self._stream.is_ended:
+            await asyncio.sleep(REFUSAL_DELAY_S)
         if trailers:
             self.set_trailing_metadata(trailers)
         self._code, self._details = code, details

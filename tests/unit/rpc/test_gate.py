@@ -18,9 +18,11 @@ from kvraft.api import errors
 from kvraft.api.reasons import UNREAD
 from kvraft.node.sharing import Share
 from kvraft.v1 import kv_pb2, pipeline_pb2
+from tests.fakes.client_port import client_port
+from tests.fakes.servers import needs_nghttp2, new_server
 from tests.hostile.http2 import HEADERS, RST_STREAM, Connection, message
 from tests.unit.rpc.conftest import Failed, Service
-from tests.unit.rpc.fake_node import put_rows
+from tests.unit.rpc.fake_node import FakeNode, put_rows
 from tests.unit.rpc.whole_port import SERVICES, Port
 
 METHODS = [method for service in SERVICES.values() for method in service.methods]
@@ -297,3 +299,21 @@ def test_a_call_that_has_ended_is_gone_without_a_collection(service: Service) ->
         assert contexts() <= before + 1  # gRPC keeps the call that came last
     finally:
         gc.enable()
+
+
+@needs_nghttp2
+def test_a_refusal_does_not_overtake_the_first_write_of_a_stream(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvraft.transport.server_call.REFUSAL_DELAY_S", 0.5)  # for a busy machine
+
+    async def story() -> None:
+        server, node = new_server("nghttp2"), FakeNode()
+        client_port(server, node)
+        node.refusal = errors.diverged()
+        address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+        await server.start()
+        async with grpc.aio.insecure_channel(address) as channel:
+            refused = await outcome(channel, "/kvraft.v1.PipelineService/Pipeline", b"")
+        await server.stop(None)
+        assert info(refused).reason == "DIVERGED"
+
+    asyncio.run(story())

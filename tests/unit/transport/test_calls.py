@@ -391,4 +391,5 @@ async def test_an_exception_of_a_direct_consumer_reaches_the_handler():
         peer = await port.peer()
         response = await peer.call("direct", end=False)
         await peer.send(data(1, HELLO))
+        await asyncio.sleep(1)
         assert response.code is StatusCode.INVALID_ARGUMENT
