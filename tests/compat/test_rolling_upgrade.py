@@ -194,7 +194,8 @@ def test_a_snapshot_is_installed_across_versions(
             for node_id in (1, 2):
                 await upgrade.install(node_id, sender)
             await cluster.kill(3)
-            missed = (await admin.kv.put(b"missed", b"")).header.revision
+            await admin.kv.put(b"missed", b"")
+            missed = max([(await cluster.status(node_id)).last_log_index for node_id in (1, 2)])
 
             async def is_compacted() -> bool:
                 await admin.messages.send("ann", group="team", payload=os.urandom(40_000))
@@ -204,5 +205,6 @@ def test_a_snapshot_is_installed_across_versions(
             upgrade.select(3, receiver)
             cluster.start(3)
             await cluster.assert_equal_states()
+            await cluster.said(3, "snapshot received")
 
     asyncio.run(story())
