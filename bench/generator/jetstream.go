@@ -151,6 +151,7 @@ func leaderOfStream(ctx context.Context, endpoints []string) (int, jetstream.Jet
 	}
 	config := jetstream.StreamConfig{
 		Name: stream, Subjects: []string{"mailbox.*"}, Replicas: len(endpoints), Storage: jetstream.FileStorage,
+		MaxConsumers: 1_000_000, // the server allows 1,000 by default
 	}
 	for ctx.Err() == nil {
 		for name, js := range streams {
