@@ -24,7 +24,7 @@ func connectKvraft(ctx context.Context, w work) (target, error) {
 
 // ConnectPipeline makes the same calls through the library, which batches them and applies each write exactly once.
 func connectPipeline(ctx context.Context, w work) (target, error) {
-	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) { return w.library(leader) })
+	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) { return w.newClient(leader) })
 }
 
 func (w *work) toKvraft(ctx context.Context, open func(leader string) (grpc.ClientConnInterface, error)) (target, error) {

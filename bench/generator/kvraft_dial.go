@@ -43,8 +43,8 @@ func (w *work) dial(endpoint string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+endpoint, options...)
 }
 
-// Library returns a client of the Go library.
-func (w *work) library(endpoint string) (*kvraft.Client, error) {
+// NewClient returns a client of the Go library.
+func (w *work) newClient(endpoint string) (*kvraft.Client, error) {
 	config := kvraft.Config{Endpoints: []string{endpoint}}
 	if s := w.security; s.caFile != "" {
 		config.TLS = kvraft.TLSFiles(s.caFile, s.certFile, s.keyFile)

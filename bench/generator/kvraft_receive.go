@@ -16,7 +16,7 @@ const device = "phone"
 // WithReceivers opens a session for each mailbox and receives through the client library, which attaches all devices to
 // one ReceiveMessages stream on one more connection.
 func withReceivers(ctx context.Context, w work, sender target) (target, error) {
-	client, err := w.library(w.endpoints[sender.leader])
+	client, err := w.newClient(w.endpoints[sender.leader])
 	if err != nil {
 		return target{}, err
 	}
