@@ -87,7 +87,7 @@ class Node:
         """For turns, which act for no caller."""
         self._collectors: dict[Callable[[], None], None] = {}
         self._timer: asyncio.TimerHandle | None = None
-        """Stays when something else wakes the owner, and may come before anything is due: one for each sleep
+        """Kept when another event causes a turn, so it may fire before anything is due. One for each turn
         would cost more."""
         self._timer_s = inf
         self._failure: BaseException | None = None

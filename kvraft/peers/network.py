@@ -171,7 +171,7 @@ class PeerNetwork:
         )
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Runs something beside the owner task. A failure there stops the node as well."""
+        """Runs a background task. A failure there stops the node as well."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)

@@ -1,4 +1,6 @@
-"""The door of the client port: every call of every service enters here, and every operation passes `admit`.
+"""Admission control for the client port: every operation passes `admit`.
+
+Every call enters here, except the unary calls that `unary_batches` serves without a task.
 
 The gate counts each call against its connection's share, decodes its request, admits it, and accounts for its
 answer. Whatever a handler raises ends here, as a status with a reason. What a request carries (commands of a
