@@ -10,8 +10,10 @@ It is stateless and has no permissions of its own: each client's credentials are
     calls            rules shared by REST, Connect and gRPC: credentials, policy, idempotency keys, timeouts
     transcoding      converts between HTTP and protobuf messages
     reading          strict parsing of JSON requests
-    streams          SSE streams of key changes and messages
-    sockets          message delivery and acknowledgement over WebSocket
+    streams          SSE streams of key changes, messages and presence
+    reader_sessions  sessions for devices that read over SSE
+    presence         presence subscriptions that fail over
+    sockets          message delivery, acknowledgement and presence over WebSocket
     tickets          credentials for EventSource
     identity         the subject of a token and the origin of a page
     open_streams     tracks open streams for graceful shutdown

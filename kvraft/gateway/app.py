@@ -38,7 +38,8 @@ class Gateway:
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
         self._shared = Shared(backend, self._streams)
-        rest = Tickets(backend, settings.origins, Rest(self._shared, settings.origins))
+        routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)
+        rest = Tickets(backend, settings.origins, routes)
         self._rest = let_in(settings.origins, rest) if settings.origins else rest
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

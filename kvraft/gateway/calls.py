@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
 from kvraft.api.operations import Operation, operations
 from kvraft.client.errors import Unauthenticated
-from kvraft.gateway import grpc_frames
+from kvraft.gateway import grpc_frames, reader_sessions
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.proxy.budget import Budget, Upload
@@ -95,6 +95,8 @@ class Call:
         """Sends the request to the cluster. `method` replaces the admitted one, for conditional writes."""
         if type(request) is message_pb2.PullMessagesRequest and request.wait.ToNanoseconds() > 0:
             return self._long_poll(request)
+        if type(request) is message_pb2.AcknowledgeMessagesRequest and not request.epoch:
+            return reader_sessions.acknowledge(self.caller, request, self._timeout_s)
         return self.caller.call(method or self._method, request, self._timeout_s)
 
     async def _long_poll(self, request: message_pb2.PullMessagesRequest) -> Message:

@@ -39,6 +39,12 @@ from kvraft.tls.files import TlsError
     "Default: no cache.",
 )
 @click.option(
+    "--sse-online",
+    is_flag=True,
+    help="Open a session for every device that reads messages over SSE, so that it counts as online. "
+    "Acknowledgements with epoch 0 must then go through a gateway. Default: only with ?online=true.",
+)
+@click.option(
     "--metrics-address",
     metavar="HOST:PORT",
     help="Address on which to serve Prometheus metrics at /metrics. Default: disabled.",

@@ -56,6 +56,7 @@ http:
     - {selector: kvraft.v1.SessionService.RevokeSessions, post: "/v1/users/{user_id}:revokeSessions", body: "*"}
     - {selector: kvraft.v1.SessionService.ListSessions, get: "/v1/sessions"}
     - {selector: kvraft.v1.SessionService.GetPresence, get: "/v1/presence"}
+    - {selector: kvraft.v1.SessionService.WatchPresence, get: "/v1/presence:watch"}
 
     # Contacts and blocked users.
     - {selector: kvraft.v1.ContactService.UpdateContact, post: "/v1/users/{user_id}/contacts", body: update}

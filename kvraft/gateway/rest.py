@@ -8,7 +8,7 @@ GET /v1/...  Accept: text/event-stream     goes on until the caller leaves (`str
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from functools import partial
 
 from google.protobuf.descriptor import MethodDescriptor
@@ -19,11 +19,10 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from kvraft.api.operations import names_of_rpcs
 from kvraft.client.errors import KvraftError
-from kvraft.gateway import conditions, connect, streams, transcoding
+from kvraft.gateway import conditions, connect, reader_sessions, streams, transcoding
 from kvraft.gateway.calls import Call, Shared
 from kvraft.gateway.grpc_frames import media_type_of
 from kvraft.gateway.metrics import METHOD
-from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.openapi import DOCUMENT
 from kvraft.gateway.reading import read_revision
 from kvraft.gateway.routes import Route, Router
@@ -33,7 +32,7 @@ from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import invalid, is_cheap_json, off_loop
 from kvraft.proxy.problems import TYPE, Problem, problem_of, stopping
 from kvraft.proxy.web import is_foreign
-from kvraft.v1 import kv_pb2, message_pb2
+from kvraft.v1 import kv_pb2, message_pb2, session_pb2
 
 LINES = "application/x-ndjson"
 _PROTOCOLS = (
@@ -45,8 +44,9 @@ _PROTOCOLS = (
 class Rest:
     """Answers what is no gRPC."""
 
-    def __init__(self, shared: Shared, origins: Sequence[str]) -> None:
-        """`origins`: of pages that may call."""
+    def __init__(self, shared: Shared, origins: Sequence[str], *, sse_online: bool = False) -> None:
+        """`origins`: of pages that may call. `sse_online`: the default of the `online` parameter."""
+        self._sse_online = sse_online
         self._shared = shared
         self._origins = origins
         self._router = Router()
@@ -77,14 +77,23 @@ class Rest:
             return Response("ok\n", media_type="text/plain")
         route, variables = self._route(request.method, path)
         call, is_opaque = self._begin(request, route.method, upload), transcoding.has_opaque_body(route)
-        transcode = partial(transcoding.request_of, route, variables, request.scope["query_string"])
+        query, online = request.scope["query_string"], None
+        is_event_stream = streams.EVENTS in request.headers.get("accept", "")
+        if is_event_stream and route.method.name == "PullMessages":
+            query, online = _split_online(query)
+        transcode = partial(transcoding.request_of, route, variables, query)
 
         async def parse(body: bytes) -> Message:
             return transcode(body) if is_opaque or is_cheap_json(body) else await off_loop(transcode, body)
 
         asked = await call.admit(await call.read_http(is_opaque=is_opaque), parse)
-        if streams.EVENTS in request.headers.get("accept", ""):
-            return await _events(self._shared.streams, call.caller, route, asked, request)
+        if is_event_stream or isinstance(asked, session_pb2.WatchPresenceRequest):
+            events, quiet_s = _events(call.caller, route, asked, request), None
+            is_online = self._sse_online if online is None else online
+            if is_online and isinstance(asked, message_pb2.PullMessagesRequest):
+                events = reader_sessions.while_online(call.caller, asked, events, is_required=bool(online))
+                quiet_s = reader_sessions.PROBE_INTERVAL_S
+            return await streams.Events(self._shared.streams, events, quiet_s).begin()
         if route.method.server_streaming:
             return await _lines(call.caller, route, asked)
         return await _once(call, route, asked, request)
@@ -165,9 +174,17 @@ def _line(route: Route, part: Message) -> bytes:
     return transcoding.json_of(part) + b"\n"
 
 
-async def _events(
-    open_streams: OpenStreams, caller: Caller, route: Route, asked: Message, request: Request
-) -> streams.Events:
+def _split_online(query: bytes) -> tuple[bytes, bool | None]:
+    """Returns a query without its `online` parameter, and that parameter. Raises InvalidArgument."""
+    parts = query.split(b"&")
+    found = [part for part in parts if part.partition(b"=")[0] == b"online"]
+    if found not in ([], [b"online=true"], [b"online=false"]):
+        raise invalid("online must be `true` or `false`, and given once")
+    rest = b"&".join(part for part in parts if part not in found)
+    return rest, found == [b"online=true"] if found else None
+
+
+def _events(caller: Caller, route: Route, asked: Message, request: Request) -> AsyncGenerator[bytes, None]:
     text = request.headers.get("last-event-id", "")
     last = read_revision("Last-Event-ID", text) if text else None
     match asked:
@@ -179,9 +196,12 @@ async def _events(
         case kv_pb2.GetRequest():
             _refuse_others("key", asked)
             events = streams.changes(caller, kv_pb2.KeyRange(start=asked.key, end=asked.key + b"\0"), last)
+        case session_pb2.WatchPresenceRequest():
+            events = streams.presence(caller, asked)
         case _:
-            raise Problem(406, "NOT_ACCEPTABLE", "event streams are available only for messages and keys")
-    return await streams.Events(open_streams, events).begin()
+            detail = "event streams are available only for messages, keys and /v1/presence:watch"
+            raise Problem(406, "NOT_ACCEPTABLE", detail)
+    return events
 
 
 def _refuse_others(name: str, asked: Message) -> None:

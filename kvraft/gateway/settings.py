@@ -18,5 +18,7 @@ class GatewaySettings(WebSettings):
     """What callers may ask for; None: nothing is forbidden."""
     metrics_address: str | None
     """Where Prometheus asks; None: nowhere."""
+    sse_online: bool = False
+    """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]
     """Prefixes of keys that are kept in memory."""

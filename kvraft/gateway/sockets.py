@@ -4,14 +4,16 @@ It is ReceiveMessages in JSON, and what holds for a stream of a generated client
 request or an answer, whoever opened the device's last session receives, and what is not acknowledged comes
 again. The credentials are a header, or, as browsers cannot send one, the first text:
 {"authorization": "Bearer ..."}. Sent again later, it refreshes the token without interrupting deliveries.
+{"watchPresence": {...}} sets the socket's presence subscription (`presence`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Collection
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 import grpc.aio
 import structlog
@@ -26,6 +28,7 @@ from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status
+from kvraft.gateway import presence
 from kvraft.gateway.calls import token_of
 from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
 from kvraft.gateway.open_streams import OpenStreams
@@ -37,7 +40,7 @@ from kvraft.proxy.parsing import invalid
 from kvraft.proxy.pool import new_client_id
 from kvraft.proxy.problems import TYPE, Problem, problem_of, stopping
 from kvraft.proxy.routing import Way
-from kvraft.v1 import auth_pb2, message_pb2
+from kvraft.v1 import auth_pb2, message_pb2, session_pb2
 from kvraft.wire.pace import Pace
 
 PATH = "/v1/socket"
@@ -49,6 +52,7 @@ FIRST_S = 10.0
 _CODE = 4_000
 """What the status of a failure is added to, to say why the socket is closed."""
 _AUTHORIZATION_CHARACTERS_MAX = 16 << 10
+_WATCH_PRESENCE = re.compile(r'\{\s*"watchPresence"\s*:(.*)\}', re.DOTALL)
 
 _log = structlog.get_logger(__name__)
 _log_pace = Pace(1)
@@ -105,6 +109,7 @@ class _Receiver:
         self._socket = socket
         self._client_id = new_client_id()
         self._subject: tuple[str, str] | None = None
+        self._presence = _Presence(backend, socket)
         self.has_acknowledged = False
         """Whether an acknowledgement was forwarded, which may have been applied."""
 
@@ -119,6 +124,8 @@ class _Receiver:
                 await self._relay(first, end)
             except grpc.aio.AioRpcError as status:
                 raise await self._cause_of(status) from None
+            finally:
+                await self._presence.stop()
 
     async def _authenticate(self, token: str) -> auth_pb2.WhoAmIResponse:
         """Has the leader verify a token, and apply it to the open stream, which has the same client ID.
@@ -130,6 +137,7 @@ class _Receiver:
         if subject is not None and self._subject not in (None, subject):
             raise Problem(403, "FORBIDDEN", "the new token is for another user or device; open a new socket")
         self._subject = subject
+        await self._presence.authenticate(token)
         return verified
 
     async def _who_am_i(self) -> auth_pb2.WhoAmIResponse:
@@ -174,7 +182,7 @@ class _Receiver:
     async def _forward_requests(self, call: Call, text: str | None) -> None:
         """Forwards requests at the pace of the node. Raises WebSocketDisconnect when the caller leaves."""
         while True:
-            if text is not None:
+            if text is not None and not await self._presence.handle(text):
                 request = await read_off_loop(text, message_pb2.ReceiveMessagesRequest())
                 self.has_acknowledged |= any(each.HasField("acknowledge") for each in request.commands)
                 # If the stream has ended, the other direction reports why.
@@ -198,6 +206,51 @@ class _Receiver:
                     if event.closed.reason == Reason.NOT_LEADER.name:
                         self._way.leader.leave(self._endpoint)
             await self._socket.send_text(json_of(response).decode())
+
+
+class _Presence:
+    """The presence subscription of a socket. If it fails, messages are still delivered."""
+
+    def __init__(self, backend: Backend, socket: WebSocket) -> None:
+        self._backend = backend
+        self._socket = socket
+        self._token = ""
+        self._request = session_pb2.WatchPresenceRequest()
+        self._task: asyncio.Task[None] | None = None
+
+    async def handle(self, text: str) -> bool:
+        """Replaces the subscription and returns True if the message asks for that. Raises InvalidArgument."""
+        if (found := _WATCH_PRESENCE.fullmatch(text.strip())) is None:
+            return False
+        self._request = await read_off_loop(found[1], session_pb2.WatchPresenceRequest())
+        await self._restart()
+        return True
+
+    async def authenticate(self, token: str) -> None:
+        """Continues with a new token."""
+        self._token = token
+        await self._restart()
+
+    async def stop(self) -> None:
+        """Ends the subscription, if there is one."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+            self._task = None
+
+    async def _restart(self) -> None:
+        await self.stop()
+        if self._request.user_ids:
+            self._task = asyncio.create_task(self._forward())
+
+    async def _forward(self) -> None:
+        try:
+            caller = await self._backend.caller(self._token, presence.WATCH_PRESENCE.name)
+            async with aclosing(presence.updates(caller, self._request)) as responses:
+                async for response in responses:
+                    await self._socket.send_text(f'{{"presence":{response.decode()}}}')
+        except KvraftError as error:
+            await self._socket.send_text(f'{{"presenceProblem":{problem_of(error).body.decode()}}}')
 
 
 async def _credentials(socket: WebSocket) -> tuple[str, str | None]:

@@ -28,13 +28,14 @@ from kvraft.client.wire.method import Method, serialize
 from kvraft.client.wire.pacing import pause_s
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.presence import updates
 from kvraft.gateway.transcoding import json_of
 from kvraft.proxy.backend import Caller, method_of
 from kvraft.proxy.changes import Changes
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import problem_of
 from kvraft.proxy.routing import Way
-from kvraft.v1 import kv_pb2, message_pb2
+from kvraft.v1 import kv_pb2, message_pb2, session_pb2
 
 EVENTS = "text/event-stream"
 FIRST_S = 5.0
@@ -62,7 +63,10 @@ def _event(data: bytes, *, number: int | None = None, kind: str = "message") -> 
 class Events:
     """An answer of events, until the caller goes or the gateway stops."""
 
-    def __init__(self, streams: OpenStreams, events: AsyncGenerator[bytes, None]) -> None:
+    def __init__(
+        self, streams: OpenStreams, events: AsyncGenerator[bytes, None], quiet_s: float | None = None
+    ) -> None:
+        self._quiet_s = quiet_s or QUIET_S
         self._streams = streams
         self._events = events
         self._coming = asyncio.ensure_future(anext(events))
@@ -88,9 +92,8 @@ class Events:
                 await send({"type": "http.response.start", "status": 200, "headers": _HEADERS})
                 await _say(send, b"retry: %d\n\n" % random.randint(*_RETRY_MS))
                 while not (end.done() or gone.done() or scope["method"] == "HEAD"):
-                    await asyncio.wait(
-                        (self._coming, end, gone), timeout=QUIET_S, return_when=asyncio.FIRST_COMPLETED
-                    )
+                    waited = (self._coming, end, gone)
+                    await asyncio.wait(waited, timeout=self._quiet_s, return_when=asyncio.FIRST_COMPLETED)
                     await _say(send, self._next())
             except StopAsyncIteration:
                 pass
@@ -176,6 +179,13 @@ async def _pull(
     if response.deliveries:
         request.after_seq = response.deliveries[-1].seq
     return b"".join(_event(json_of(delivery), number=delivery.seq) for delivery in response.deliveries)
+
+
+async def presence(caller: Caller, request: session_pb2.WatchPresenceRequest) -> AsyncGenerator[bytes, None]:
+    """Yields the presence of the watched users, then its changes. Raises KvraftError."""
+    async with aclosing(updates(caller, request)) as responses:
+        async for response in responses:
+            yield _event(response)
 
 
 async def changes(caller: Caller, keys: kv_pb2.KeyRange, last: int | None) -> AsyncGenerator[bytes, None]:

@@ -6,7 +6,7 @@
 
 A ticket only names a cookie, so it is harmless in URLs and logs, and gateways need no state or shared secret.
 It depends on the token's subject, not on the token: a refresh replaces the cookie and the URL stays valid.
-The cookie authenticates nothing but event streams, which are read-only.
+The cookie authenticates nothing but event streams, whose only side effect is a session (`reader_sessions`).
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _CHUNK_CHARACTERS = 3_800
 _CHUNKS_MAX = 4
 _TICKET = re.compile(r"[0-9a-f]{24}")
 _COOKIE_PATH = re.compile(r"/[!-:<=>@-~]{0,1000}")
-_STREAMED = ("PullMessages", "Range", "Get")
+_STREAMED = ("PullMessages", "Range", "Get", "WatchPresence")
 
 
 class Tickets:

@@ -153,6 +153,7 @@ class Applying:
         replica, machine = self._replica, self._replica.machine
         replica.store.history.record(machine.changes, machine.clock_ms)
         replica.watches.publish(machine.changes, machine.revision)
+        replica.watches.presence.publish(machine.touched)
         replica.deliveries.publish(machine.touched)
         replica.queue_waiters.wake(machine.touched.queues)
         if machine.touched.erased:

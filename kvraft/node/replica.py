@@ -299,7 +299,7 @@ class Replica:
 
     @property
     def _follows_commits(self) -> bool:
-        return self.watches.share.taken > 0 or bool(self.queue_waiters) or self.reads.waits
+        return self.watches.is_used or bool(self.queue_waiters) or self.reads.waits
 
     @property
     def has_memory(self) -> bool:

@@ -114,6 +114,10 @@ class Caller:
         finally:
             self.under_way -= 1
 
+    def way(self) -> Way:
+        """Returns the routes for a stream that does not count against the policy."""
+        return Way(self._nodes, self._headers)
+
     @contextmanager
     def waiting(self) -> Iterator[Way]:
         """Counts a stream against the policy and yields its routes. Raises ResourceExhausted."""
@@ -121,14 +125,14 @@ class Caller:
         self._streams += 1
         self.under_way += 1
         try:
-            yield Way(self._nodes, self._headers)
+            yield self.way()
         finally:
             self._streams -= 1
             self.under_way -= 1
 
     async def stream(self, method: MethodDescriptor, request: Message) -> AsyncIterator[Message]:
         """Yields the parts of a long answer. Raises KvraftError."""
-        endpoint, known = await Way(self._nodes, self._headers).node.find(), method_of(method)
+        endpoint, known = await self.way().node.find(), method_of(method)
         call = endpoint.stream(known, request)
         try:
             with self.busy():

@@ -307,3 +307,19 @@ class GetPresenceResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     presences: _containers.RepeatedCompositeFieldContainer[GetPresenceResponse.Presence]
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., presences: _Optional[_Iterable[_Union[GetPresenceResponse.Presence, _Mapping]]] = ...) -> None: ...
+
+class WatchPresenceRequest(_message.Message):
+    __slots__ = ("viewer_id", "user_ids")
+    VIEWER_ID_FIELD_NUMBER: _ClassVar[int]
+    USER_IDS_FIELD_NUMBER: _ClassVar[int]
+    viewer_id: str
+    user_ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, viewer_id: _Optional[str] = ..., user_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class WatchPresenceResponse(_message.Message):
+    __slots__ = ("header", "presences")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    PRESENCES_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    presences: _containers.RepeatedCompositeFieldContainer[GetPresenceResponse.Presence]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., presences: _Optional[_Iterable[_Union[GetPresenceResponse.Presence, _Mapping]]] = ...) -> None: ...

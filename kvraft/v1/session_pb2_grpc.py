@@ -85,6 +85,11 @@ class SessionServiceStub:
                 request_serializer=kvraft_dot_v1_dot_session__pb2.GetPresenceRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_session__pb2.GetPresenceResponse.FromString,
                 _registered_method=True)
+        self.WatchPresence = channel.unary_stream(
+                '/kvraft.v1.SessionService/WatchPresence',
+                request_serializer=kvraft_dot_v1_dot_session__pb2.WatchPresenceRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_session__pb2.WatchPresenceResponse.FromString,
+                _registered_method=True)
 
 
 class SessionServiceServicer:
@@ -172,8 +177,18 @@ class SessionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetPresence(self, request, context):
-        """Returns each user's online status or last-seen day. A user who has blocked the viewer appears
-        offline and never seen.
+        """Returns each user's online status or last-seen day. A user who has blocked the viewer, or whose
+        `presence_visibility` setting excludes the viewer, appears offline and never seen.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def WatchPresence(self, request, context):
+        """Streams the presence of a set of users as GetPresence would return it: first the current state,
+        then only changes. Rapid changes may be coalesced. After an error, call again on any node; the
+        first response replaces the client's state. A node at its subscription limit returns
+        RESOURCE_EXHAUSTED with reason OVERLOADED. Requires feature level 2.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -231,6 +246,11 @@ def add_SessionServiceServicer_to_server(servicer, server):
                     servicer.GetPresence,
                     request_deserializer=kvraft_dot_v1_dot_session__pb2.GetPresenceRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_session__pb2.GetPresenceResponse.SerializeToString,
+            ),
+            'WatchPresence': grpc.unary_stream_rpc_method_handler(
+                    servicer.WatchPresence,
+                    request_deserializer=kvraft_dot_v1_dot_session__pb2.WatchPresenceRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_session__pb2.WatchPresenceResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -504,6 +524,33 @@ class SessionService:
             '/kvraft.v1.SessionService/GetPresence',
             kvraft_dot_v1_dot_session__pb2.GetPresenceRequest.SerializeToString,
             kvraft_dot_v1_dot_session__pb2.GetPresenceResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WatchPresence(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/kvraft.v1.SessionService/WatchPresence',
+            kvraft_dot_v1_dot_session__pb2.WatchPresenceRequest.SerializeToString,
+            kvraft_dot_v1_dot_session__pb2.WatchPresenceResponse.FromString,
             options,
             channel_credentials,
             insecure,

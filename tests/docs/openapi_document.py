@@ -169,7 +169,8 @@ class Document:
             operation["requestBody"] = {"content": self._content(request, route.body)}
         said = self._content(route.method.output_type, route.response_body.partition(".")[0] and "value")
         if route.method.server_streaming:
-            said = {"application/x-ndjson": next(iter(said.values()))}
+            is_events = route.method.name == "WatchPresence"
+            said = {"text/event-stream" if is_events else "application/x-ndjson": next(iter(said.values()))}
         problem = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
         operation["responses"] = {
             "200": {"description": "The request succeeded.", "content": said},

@@ -53,6 +53,7 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> contact_pb
         blocked = contact_pb2.BlockedUser(user_id=request.blocked_id, scope=wanted)
         blocked.block_time.FromMilliseconds(space.clock_ms)
         user.blocked += 1
+        space.touched.visibility[request.user_id] = None
         space.put(keys.user_key(request.user_id), user.SerializeToString(deterministic=True), user_row)
     else:
         blocked = contact_pb2.BlockedUser.FromString(previous)
@@ -77,6 +78,7 @@ def unblock(
     if previous is None:
         return contact_pb2.UnblockUserResponse(unblocked=False)
     user.blocked -= 1
+    space.touched.visibility[request.user_id] = None
     space.put(keys.user_key(request.user_id), user.SerializeToString(deterministic=True), user_row)
     space.delete(row_key, previous)
     return contact_pb2.UnblockUserResponse(unblocked=True)

@@ -137,6 +137,7 @@ def delete(
     _move_change(space, request.user_id, contact, _DELETED)
     deletion_key = keys.contact_deletion_key(request.user_id, request.contact_id)
     space.put(deletion_key, _REVISION.pack(space.revision), None)
+    space.touched.visibility[request.user_id] = None
     user.contacts -= 1
     user.deleted_contacts += 1
     if user.deleted_contacts > DELETIONS_MAX:
@@ -178,6 +179,7 @@ def _update(
         )
         updated.append(contact)
     if created:
+        space.touched.visibility[user_id] = None
         user.contacts += created
         _put_user(space, user_id, user, user_row)
     return updated

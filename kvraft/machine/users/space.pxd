@@ -1,7 +1,7 @@
 from kvraft.machine.space cimport KvSpace
 
 cdef class Touched:
-    cdef public dict queues, sessions
+    cdef public dict queues, sessions, visibility
     cdef public object erased
 
 cdef class UserSpace:

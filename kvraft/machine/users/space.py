@@ -24,13 +24,15 @@ class SessionEnd(IntEnum):
 class Touched:
     """What an entry did that a node tells to those who wait for it."""
 
-    __slots__ = ("erased", "queues", "sessions")
+    __slots__ = ("erased", "queues", "sessions", "visibility")
 
     def __init__(self) -> None:
         self.queues: dict[tuple[str, str], None] = {}
         """(user, device) of each queue that changed, in order."""
         self.sessions: dict[tuple[str, str], SessionEnd | None] = {}
         """(user, device) of each session that began (None) or ended."""
+        self.visibility: dict[str, None] = {}
+        """Users whose presence may have become visible or hidden to someone."""
         self.erased = 0
         """The revision that erased a user, the last one; 0: none did."""
 

@@ -25,6 +25,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import NODE_WATCHES_MAX, STREAM_WATCHES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.node.sharing import CONNECTION, Share
+from kvraft.node.watches.presence import PresenceSubscriptions
 from kvraft.node.watches.watched_keys import RowRange, WatchedKeys
 from kvraft.storage.interfaces import Change, HistoryCompactedError, StateStore
 
@@ -131,39 +132,33 @@ class Watch:
 class WatchHub:
     """All watches of a node."""
 
-    __slots__ = (
-        "_cursor",
-        "_is_shut",
-        "_live",
-        "_passing",
-        "_state",
-        "_streams",
-        "_waiting",
-        "revision",
-        "share",
-    )
-
     def __init__(self, state: StateStore, revision: int) -> None:
         """`state`, whose history has begun, is at `revision`."""
         self._state = state
         self.revision = revision
         self.share = Share(NODE_WATCHES_MAX)
         """Of ranges that are watched."""
+        self.presence = PresenceSubscriptions()
         self._live = WatchedKeys[Watch]()
         self._passing = WatchedKeys[Watch]()
         self._cursor = 0
         """The pass has read everything before this revision."""
         self._waiting: dict[Watch, None] = {}
         self._streams: dict[WatchStream, None] = {}
-        self._is_shut = False
+        self.is_shut = False
 
     def open_stream(self, on_ready: Callable[[], None]) -> WatchStream:
         """Opens a stream. `on_ready` is called whenever there is something to take or to catch up with."""
         stream = WatchStream(self, on_ready)
         self._streams[stream] = None
-        if self._is_shut:
+        if self.is_shut:
             stream.has_ended = True
         return stream
+
+    @property
+    def is_used(self) -> bool:
+        """Whether any client watches keys, sessions or presence."""
+        return self.share.taken > 0 or self.presence.share.taken > 0
 
     @property
     def lags(self) -> bool:
@@ -205,6 +200,7 @@ class WatchHub:
             self._leave(watch)
             watch.position = position
         self._state, self.revision = state, revision
+        self.presence.mark_all()
         for watch in watches:
             if watch.position < state.history.oldest_revision:
                 self._cancel_compacted(watch)
@@ -213,13 +209,14 @@ class WatchHub:
 
     def shut_down(self, why: str = "this node is stopping") -> None:
         """Ends every watch and every stream; new ones end at once, until `reopen`."""
-        self._is_shut = True
+        self.is_shut = True
+        self.presence.mark_all()
         for stream in list(self._streams):
             stream.end(Reason.SHUTTING_DOWN, f"{why}; watch again at another node")
 
     def reopen(self) -> None:
         """Takes streams again."""
-        self._is_shut = False
+        self.is_shut = False
 
     # --- for the streams ------------------------------------------------------------------------
 

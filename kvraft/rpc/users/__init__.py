@@ -15,5 +15,6 @@ Reads use the node's local state at the requested consistency level.
     receive_frames                     the responses of a delivery stream
     ephemeral                          messages that are never stored
     session_watch                      streams of session events
+    presence_watch                     streams of presence changes
     export                             export of a user's data as JSON Lines
 """

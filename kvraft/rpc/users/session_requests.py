@@ -25,6 +25,7 @@ GATEWAY_ADDRESS_BYTES_MAX = 255
 INFO_BYTES_MAX = 1_024
 WATCHED_USERS_MAX = 1_000
 PRESENCES_MAX = 100
+WATCHED_PRESENCES_MAX = 500
 
 
 def check_device(request: session_pb2.RemoveDeviceRequest | session_pb2.GetSessionRequest) -> None:
@@ -72,6 +73,13 @@ def check_presence(request: session_pb2.GetPresenceRequest) -> None:
     """Checks a GetPresence."""
     check_user_id("viewer_id", request.viewer_id)
     _check_users(request.user_ids, PRESENCES_MAX)
+
+
+def watched_users(request: session_pb2.WatchPresenceRequest) -> list[str]:
+    """Checks a WatchPresence and returns its distinct users."""
+    check_user_id("viewer_id", request.viewer_id)
+    _check_users(request.user_ids, WATCHED_PRESENCES_MAX)
+    return list(dict.fromkeys(request.user_ids))
 
 
 def _check_users(user_ids: Sequence[str], count_max: int) -> None:

@@ -14,6 +14,7 @@ from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.checks import check_user_id
+from kvraft.rpc.users.presence_watch import PresenceWatch, presence_message
 from kvraft.rpc.users.session_requests import SessionPage, check_device, check_presence
 from kvraft.rpc.users.session_watch import SessionWatch
 from kvraft.rpc.users.user_service import UserService, user_of
@@ -27,6 +28,7 @@ class SessionServicer(UserService):
     def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
         super().__init__(node, headers)
         self._watch = SessionWatch(node, headers, reader_timeout_s=reader_timeout_s)
+        self._presence = PresenceWatch(node, headers, reader_timeout_s=reader_timeout_s)
 
     async def ListDevices(
         self, request: session_pb2.ListDevicesRequest, _context: Context
@@ -72,11 +74,11 @@ class SessionServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision)
         response = session_pb2.GetPresenceResponse(header=self._header())
         for user_id in request.user_ids:
-            seen = presence(state, user_id, request.viewer_id)
-            shown = response.presences.add(user_id=user_id, online=seen.online)
-            if seen.last_seen_day_ms:
-                shown.last_seen_day.FromMilliseconds(seen.last_seen_day_ms)
+            response.presences.append(presence_message(user_id, presence(state, user_id, request.viewer_id)))
         return response
+
+    async def WatchPresence(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
+        await self._presence.serve(request, context)
 
     async def WatchSessions(self, request: session_pb2.WatchSessionsRequest, context: Context) -> None:
         await self._watch.serve(request, context)

@@ -1812,6 +1812,117 @@ func (x *GetPresenceResponse) GetPresences() []*GetPresenceResponse_Presence {
 	return nil
 }
 
+// Request for WatchPresence.
+type WatchPresenceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the viewing user. Users who hide their presence from the viewer appear offline.
+	ViewerId string `protobuf:"bytes,1,opt,name=viewer_id,json=viewerId,proto3" json:"viewer_id,omitempty"`
+	// IDs of 1 to 500 users to watch. They need not exist. Duplicates are ignored.
+	UserIds       []string `protobuf:"bytes,2,rep,name=user_ids,json=userIds,proto3" json:"user_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchPresenceRequest) Reset() {
+	*x = WatchPresenceRequest{}
+	mi := &file_kvraft_v1_session_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchPresenceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchPresenceRequest) ProtoMessage() {}
+
+func (x *WatchPresenceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_session_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchPresenceRequest.ProtoReflect.Descriptor instead.
+func (*WatchPresenceRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_session_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *WatchPresenceRequest) GetViewerId() string {
+	if x != nil {
+		return x.ViewerId
+	}
+	return ""
+}
+
+func (x *WatchPresenceRequest) GetUserIds() []string {
+	if x != nil {
+		return x.UserIds
+	}
+	return nil
+}
+
+// The current presence of all watched users, or of those whose presence changed.
+type WatchPresenceResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the state read.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// In the first response, one entry per user in request order, from a linearizable read. Later
+	// responses contain only changed entries. An idle stream receives an empty response every 10 s.
+	Presences     []*GetPresenceResponse_Presence `protobuf:"bytes,2,rep,name=presences,proto3" json:"presences,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchPresenceResponse) Reset() {
+	*x = WatchPresenceResponse{}
+	mi := &file_kvraft_v1_session_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchPresenceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchPresenceResponse) ProtoMessage() {}
+
+func (x *WatchPresenceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_session_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchPresenceResponse.ProtoReflect.Descriptor instead.
+func (*WatchPresenceResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_session_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *WatchPresenceResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *WatchPresenceResponse) GetPresences() []*GetPresenceResponse_Presence {
+	if x != nil {
+		return x.Presences
+	}
+	return nil
+}
+
 // The online status of one user.
 type GetPresenceResponse_Presence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1820,7 +1931,7 @@ type GetPresenceResponse_Presence struct {
 	// Whether any device has a session.
 	Online bool `protobuf:"varint,2,opt,name=online,proto3" json:"online,omitempty"`
 	// For an offline user, the start of the UTC day on which the last session ended. Unset if there
-	// was no session or the viewer is blocked.
+	// was no session or the user is hidden from the viewer.
 	LastSeenDay   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=last_seen_day,json=lastSeenDay,proto3" json:"last_seen_day,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1828,7 +1939,7 @@ type GetPresenceResponse_Presence struct {
 
 func (x *GetPresenceResponse_Presence) Reset() {
 	*x = GetPresenceResponse_Presence{}
-	mi := &file_kvraft_v1_session_proto_msgTypes[23]
+	mi := &file_kvraft_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1840,7 +1951,7 @@ func (x *GetPresenceResponse_Presence) String() string {
 func (*GetPresenceResponse_Presence) ProtoMessage() {}
 
 func (x *GetPresenceResponse_Presence) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_session_proto_msgTypes[23]
+	mi := &file_kvraft_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,11 +2123,17 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\bPresence\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x16\n" +
 	"\x06online\x18\x02 \x01(\bR\x06online\x12>\n" +
-	"\rlast_seen_day\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vlastSeenDay*Z\n" +
+	"\rlast_seen_day\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vlastSeenDay\"N\n" +
+	"\x14WatchPresenceRequest\x12\x1b\n" +
+	"\tviewer_id\x18\x01 \x01(\tR\bviewerId\x12\x19\n" +
+	"\buser_ids\x18\x02 \x03(\tR\auserIds\"\x91\x01\n" +
+	"\x15WatchPresenceResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12E\n" +
+	"\tpresences\x18\x02 \x03(\v2'.kvraft.v1.GetPresenceResponse.PresenceR\tpresences*Z\n" +
 	"\bOpenMode\x12\x19\n" +
 	"\x15OPEN_MODE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OPEN_MODE_TAKE_OVER\x10\x01\x12\x1a\n" +
-	"\x16OPEN_MODE_FAIL_IF_OPEN\x10\x022\xa0\b\n" +
+	"\x16OPEN_MODE_FAIL_IF_OPEN\x10\x022\x98\t\n" +
 	"\x0eSessionService\x12h\n" +
 	"\x0eRegisterDevice\x12 .kvraft.v1.RegisterDeviceRequest\x1a!.kvraft.v1.RegisterDeviceResponse\"\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x01\x12`\n" +
@@ -2040,7 +2157,9 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\buser_ids\n" +
 	"\blease_id\x18\x01\x90\x02\x010\x01\x12l\n" +
 	"\vGetPresence\x12\x1d.kvraft.v1.GetPresenceRequest\x1a\x1e.kvraft.v1.GetPresenceResponse\"\x1e\xaa\xbb\x18\x17\n" +
-	"\buser_ids\x18\x012\tviewer_id\x90\x02\x01B3\n" +
+	"\buser_ids\x18\x012\tviewer_id\x90\x02\x01\x12v\n" +
+	"\rWatchPresence\x12\x1f.kvraft.v1.WatchPresenceRequest\x1a .kvraft.v1.WatchPresenceResponse\" \xaa\xbb\x18\x19\n" +
+	"\buser_ids\x18\x01(\x022\tviewer_id\x90\x02\x010\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (
@@ -2056,7 +2175,7 @@ func file_kvraft_v1_session_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_session_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_kvraft_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_kvraft_v1_session_proto_goTypes = []any{
 	(OpenMode)(0),                        // 0: kvraft.v1.OpenMode
 	(SessionEvent_Kind)(0),               // 1: kvraft.v1.SessionEvent.Kind
@@ -2083,73 +2202,79 @@ var file_kvraft_v1_session_proto_goTypes = []any{
 	(*SessionEvent)(nil),                 // 22: kvraft.v1.SessionEvent
 	(*GetPresenceRequest)(nil),           // 23: kvraft.v1.GetPresenceRequest
 	(*GetPresenceResponse)(nil),          // 24: kvraft.v1.GetPresenceResponse
-	(*GetPresenceResponse_Presence)(nil), // 25: kvraft.v1.GetPresenceResponse.Presence
-	(*timestamppb.Timestamp)(nil),        // 26: google.protobuf.Timestamp
-	(*RequestId)(nil),                    // 27: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),               // 28: kvraft.v1.ResponseHeader
-	(Consistency)(0),                     // 29: kvraft.v1.Consistency
+	(*WatchPresenceRequest)(nil),         // 25: kvraft.v1.WatchPresenceRequest
+	(*WatchPresenceResponse)(nil),        // 26: kvraft.v1.WatchPresenceResponse
+	(*GetPresenceResponse_Presence)(nil), // 27: kvraft.v1.GetPresenceResponse.Presence
+	(*timestamppb.Timestamp)(nil),        // 28: google.protobuf.Timestamp
+	(*RequestId)(nil),                    // 29: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),               // 30: kvraft.v1.ResponseHeader
+	(Consistency)(0),                     // 31: kvraft.v1.Consistency
 }
 var file_kvraft_v1_session_proto_depIdxs = []int32{
-	26, // 0: kvraft.v1.Device.create_time:type_name -> google.protobuf.Timestamp
-	26, // 1: kvraft.v1.Device.revoke_time:type_name -> google.protobuf.Timestamp
-	26, // 2: kvraft.v1.Session.open_time:type_name -> google.protobuf.Timestamp
-	27, // 3: kvraft.v1.RegisterDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
-	28, // 4: kvraft.v1.RegisterDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 0: kvraft.v1.Device.create_time:type_name -> google.protobuf.Timestamp
+	28, // 1: kvraft.v1.Device.revoke_time:type_name -> google.protobuf.Timestamp
+	28, // 2: kvraft.v1.Session.open_time:type_name -> google.protobuf.Timestamp
+	29, // 3: kvraft.v1.RegisterDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 4: kvraft.v1.RegisterDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 5: kvraft.v1.RegisterDeviceResponse.device:type_name -> kvraft.v1.Device
-	29, // 6: kvraft.v1.ListDevicesRequest.consistency:type_name -> kvraft.v1.Consistency
-	28, // 7: kvraft.v1.ListDevicesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	31, // 6: kvraft.v1.ListDevicesRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 7: kvraft.v1.ListDevicesResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 8: kvraft.v1.ListDevicesResponse.devices:type_name -> kvraft.v1.Device
-	26, // 9: kvraft.v1.ListDevicesResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	27, // 10: kvraft.v1.RemoveDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
-	28, // 11: kvraft.v1.RemoveDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 9: kvraft.v1.ListDevicesResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	29, // 10: kvraft.v1.RemoveDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 11: kvraft.v1.RemoveDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
 	0,  // 12: kvraft.v1.OpenSessionRequest.mode:type_name -> kvraft.v1.OpenMode
-	27, // 13: kvraft.v1.OpenSessionRequest.request_id:type_name -> kvraft.v1.RequestId
-	28, // 14: kvraft.v1.OpenSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 13: kvraft.v1.OpenSessionRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 14: kvraft.v1.OpenSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
 	3,  // 15: kvraft.v1.OpenSessionResponse.session:type_name -> kvraft.v1.Session
-	27, // 16: kvraft.v1.CloseSessionRequest.request_id:type_name -> kvraft.v1.RequestId
-	28, // 17: kvraft.v1.CloseSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 18: kvraft.v1.RevokeSessionsRequest.request_id:type_name -> kvraft.v1.RequestId
-	28, // 19: kvraft.v1.RevokeSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	26, // 20: kvraft.v1.RevokeSessionsResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	29, // 21: kvraft.v1.GetSessionRequest.consistency:type_name -> kvraft.v1.Consistency
-	28, // 22: kvraft.v1.GetSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 16: kvraft.v1.CloseSessionRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 17: kvraft.v1.CloseSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 18: kvraft.v1.RevokeSessionsRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 19: kvraft.v1.RevokeSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 20: kvraft.v1.RevokeSessionsResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	31, // 21: kvraft.v1.GetSessionRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 22: kvraft.v1.GetSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
 	3,  // 23: kvraft.v1.GetSessionResponse.session:type_name -> kvraft.v1.Session
-	29, // 24: kvraft.v1.ListSessionsRequest.consistency:type_name -> kvraft.v1.Consistency
-	28, // 25: kvraft.v1.ListSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	31, // 24: kvraft.v1.ListSessionsRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 25: kvraft.v1.ListSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	3,  // 26: kvraft.v1.ListSessionsResponse.sessions:type_name -> kvraft.v1.Session
-	28, // 27: kvraft.v1.WatchSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	30, // 27: kvraft.v1.WatchSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	22, // 28: kvraft.v1.WatchSessionsResponse.events:type_name -> kvraft.v1.SessionEvent
 	1,  // 29: kvraft.v1.SessionEvent.kind:type_name -> kvraft.v1.SessionEvent.Kind
 	3,  // 30: kvraft.v1.SessionEvent.session:type_name -> kvraft.v1.Session
-	29, // 31: kvraft.v1.GetPresenceRequest.consistency:type_name -> kvraft.v1.Consistency
-	28, // 32: kvraft.v1.GetPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 33: kvraft.v1.GetPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
-	26, // 34: kvraft.v1.GetPresenceResponse.Presence.last_seen_day:type_name -> google.protobuf.Timestamp
-	4,  // 35: kvraft.v1.SessionService.RegisterDevice:input_type -> kvraft.v1.RegisterDeviceRequest
-	6,  // 36: kvraft.v1.SessionService.ListDevices:input_type -> kvraft.v1.ListDevicesRequest
-	8,  // 37: kvraft.v1.SessionService.RemoveDevice:input_type -> kvraft.v1.RemoveDeviceRequest
-	10, // 38: kvraft.v1.SessionService.OpenSession:input_type -> kvraft.v1.OpenSessionRequest
-	12, // 39: kvraft.v1.SessionService.CloseSession:input_type -> kvraft.v1.CloseSessionRequest
-	14, // 40: kvraft.v1.SessionService.RevokeSessions:input_type -> kvraft.v1.RevokeSessionsRequest
-	16, // 41: kvraft.v1.SessionService.GetSession:input_type -> kvraft.v1.GetSessionRequest
-	18, // 42: kvraft.v1.SessionService.ListSessions:input_type -> kvraft.v1.ListSessionsRequest
-	20, // 43: kvraft.v1.SessionService.WatchSessions:input_type -> kvraft.v1.WatchSessionsRequest
-	23, // 44: kvraft.v1.SessionService.GetPresence:input_type -> kvraft.v1.GetPresenceRequest
-	5,  // 45: kvraft.v1.SessionService.RegisterDevice:output_type -> kvraft.v1.RegisterDeviceResponse
-	7,  // 46: kvraft.v1.SessionService.ListDevices:output_type -> kvraft.v1.ListDevicesResponse
-	9,  // 47: kvraft.v1.SessionService.RemoveDevice:output_type -> kvraft.v1.RemoveDeviceResponse
-	11, // 48: kvraft.v1.SessionService.OpenSession:output_type -> kvraft.v1.OpenSessionResponse
-	13, // 49: kvraft.v1.SessionService.CloseSession:output_type -> kvraft.v1.CloseSessionResponse
-	15, // 50: kvraft.v1.SessionService.RevokeSessions:output_type -> kvraft.v1.RevokeSessionsResponse
-	17, // 51: kvraft.v1.SessionService.GetSession:output_type -> kvraft.v1.GetSessionResponse
-	19, // 52: kvraft.v1.SessionService.ListSessions:output_type -> kvraft.v1.ListSessionsResponse
-	21, // 53: kvraft.v1.SessionService.WatchSessions:output_type -> kvraft.v1.WatchSessionsResponse
-	24, // 54: kvraft.v1.SessionService.GetPresence:output_type -> kvraft.v1.GetPresenceResponse
-	45, // [45:55] is the sub-list for method output_type
-	35, // [35:45] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	31, // 31: kvraft.v1.GetPresenceRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 32: kvraft.v1.GetPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 33: kvraft.v1.GetPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
+	30, // 34: kvraft.v1.WatchPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 35: kvraft.v1.WatchPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
+	28, // 36: kvraft.v1.GetPresenceResponse.Presence.last_seen_day:type_name -> google.protobuf.Timestamp
+	4,  // 37: kvraft.v1.SessionService.RegisterDevice:input_type -> kvraft.v1.RegisterDeviceRequest
+	6,  // 38: kvraft.v1.SessionService.ListDevices:input_type -> kvraft.v1.ListDevicesRequest
+	8,  // 39: kvraft.v1.SessionService.RemoveDevice:input_type -> kvraft.v1.RemoveDeviceRequest
+	10, // 40: kvraft.v1.SessionService.OpenSession:input_type -> kvraft.v1.OpenSessionRequest
+	12, // 41: kvraft.v1.SessionService.CloseSession:input_type -> kvraft.v1.CloseSessionRequest
+	14, // 42: kvraft.v1.SessionService.RevokeSessions:input_type -> kvraft.v1.RevokeSessionsRequest
+	16, // 43: kvraft.v1.SessionService.GetSession:input_type -> kvraft.v1.GetSessionRequest
+	18, // 44: kvraft.v1.SessionService.ListSessions:input_type -> kvraft.v1.ListSessionsRequest
+	20, // 45: kvraft.v1.SessionService.WatchSessions:input_type -> kvraft.v1.WatchSessionsRequest
+	23, // 46: kvraft.v1.SessionService.GetPresence:input_type -> kvraft.v1.GetPresenceRequest
+	25, // 47: kvraft.v1.SessionService.WatchPresence:input_type -> kvraft.v1.WatchPresenceRequest
+	5,  // 48: kvraft.v1.SessionService.RegisterDevice:output_type -> kvraft.v1.RegisterDeviceResponse
+	7,  // 49: kvraft.v1.SessionService.ListDevices:output_type -> kvraft.v1.ListDevicesResponse
+	9,  // 50: kvraft.v1.SessionService.RemoveDevice:output_type -> kvraft.v1.RemoveDeviceResponse
+	11, // 51: kvraft.v1.SessionService.OpenSession:output_type -> kvraft.v1.OpenSessionResponse
+	13, // 52: kvraft.v1.SessionService.CloseSession:output_type -> kvraft.v1.CloseSessionResponse
+	15, // 53: kvraft.v1.SessionService.RevokeSessions:output_type -> kvraft.v1.RevokeSessionsResponse
+	17, // 54: kvraft.v1.SessionService.GetSession:output_type -> kvraft.v1.GetSessionResponse
+	19, // 55: kvraft.v1.SessionService.ListSessions:output_type -> kvraft.v1.ListSessionsResponse
+	21, // 56: kvraft.v1.SessionService.WatchSessions:output_type -> kvraft.v1.WatchSessionsResponse
+	24, // 57: kvraft.v1.SessionService.GetPresence:output_type -> kvraft.v1.GetPresenceResponse
+	26, // 58: kvraft.v1.SessionService.WatchPresence:output_type -> kvraft.v1.WatchPresenceResponse
+	48, // [48:59] is the sub-list for method output_type
+	37, // [37:48] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_session_proto_init() }
@@ -2169,7 +2294,7 @@ func file_kvraft_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_session_proto_rawDesc), len(file_kvraft_v1_session_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

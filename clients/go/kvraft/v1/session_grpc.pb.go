@@ -36,6 +36,7 @@ const (
 	SessionService_ListSessions_FullMethodName   = "/kvraft.v1.SessionService/ListSessions"
 	SessionService_WatchSessions_FullMethodName  = "/kvraft.v1.SessionService/WatchSessions"
 	SessionService_GetPresence_FullMethodName    = "/kvraft.v1.SessionService/GetPresence"
+	SessionService_WatchPresence_FullMethodName  = "/kvraft.v1.SessionService/WatchPresence"
 )
 
 // SessionServiceClient is the client API for SessionService service.
@@ -79,9 +80,14 @@ type SessionServiceClient interface {
 	// slowly receives ABORTED with reason SLOW_CONSUMER. Both errors include the revision to resume
 	// from.
 	WatchSessions(ctx context.Context, in *WatchSessionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchSessionsResponse], error)
-	// Returns each user's online status or last-seen day. A user who has blocked the viewer appears
-	// offline and never seen.
+	// Returns each user's online status or last-seen day. A user who has blocked the viewer, or whose
+	// `presence_visibility` setting excludes the viewer, appears offline and never seen.
 	GetPresence(ctx context.Context, in *GetPresenceRequest, opts ...grpc.CallOption) (*GetPresenceResponse, error)
+	// Streams the presence of a set of users as GetPresence would return it: first the current state,
+	// then only changes. Rapid changes may be coalesced. After an error, call again on any node; the
+	// first response replaces the client's state. A node at its subscription limit returns
+	// RESOURCE_EXHAUSTED with reason OVERLOADED. Requires feature level 2.
+	WatchPresence(ctx context.Context, in *WatchPresenceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchPresenceResponse], error)
 }
 
 type sessionServiceClient struct {
@@ -201,6 +207,25 @@ func (c *sessionServiceClient) GetPresence(ctx context.Context, in *GetPresenceR
 	return out, nil
 }
 
+func (c *sessionServiceClient) WatchPresence(ctx context.Context, in *WatchPresenceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchPresenceResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &SessionService_ServiceDesc.Streams[1], SessionService_WatchPresence_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchPresenceRequest, WatchPresenceResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type SessionService_WatchPresenceClient = grpc.ServerStreamingClient[WatchPresenceResponse]
+
 // SessionServiceServer is the server API for SessionService service.
 // All implementations must embed UnimplementedSessionServiceServer
 // for forward compatibility.
@@ -242,9 +267,14 @@ type SessionServiceServer interface {
 	// slowly receives ABORTED with reason SLOW_CONSUMER. Both errors include the revision to resume
 	// from.
 	WatchSessions(*WatchSessionsRequest, grpc.ServerStreamingServer[WatchSessionsResponse]) error
-	// Returns each user's online status or last-seen day. A user who has blocked the viewer appears
-	// offline and never seen.
+	// Returns each user's online status or last-seen day. A user who has blocked the viewer, or whose
+	// `presence_visibility` setting excludes the viewer, appears offline and never seen.
 	GetPresence(context.Context, *GetPresenceRequest) (*GetPresenceResponse, error)
+	// Streams the presence of a set of users as GetPresence would return it: first the current state,
+	// then only changes. Rapid changes may be coalesced. After an error, call again on any node; the
+	// first response replaces the client's state. A node at its subscription limit returns
+	// RESOURCE_EXHAUSTED with reason OVERLOADED. Requires feature level 2.
+	WatchPresence(*WatchPresenceRequest, grpc.ServerStreamingServer[WatchPresenceResponse]) error
 	mustEmbedUnimplementedSessionServiceServer()
 }
 
@@ -284,6 +314,9 @@ func (UnimplementedSessionServiceServer) WatchSessions(*WatchSessionsRequest, gr
 }
 func (UnimplementedSessionServiceServer) GetPresence(context.Context, *GetPresenceRequest) (*GetPresenceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetPresence not implemented")
+}
+func (UnimplementedSessionServiceServer) WatchPresence(*WatchPresenceRequest, grpc.ServerStreamingServer[WatchPresenceResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchPresence not implemented")
 }
 func (UnimplementedSessionServiceServer) mustEmbedUnimplementedSessionServiceServer() {}
 func (UnimplementedSessionServiceServer) testEmbeddedByValue()                        {}
@@ -479,6 +512,17 @@ func _SessionService_GetPresence_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SessionService_WatchPresence_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(WatchPresenceRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(SessionServiceServer).WatchPresence(m, &grpc.GenericServerStream[WatchPresenceRequest, WatchPresenceResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type SessionService_WatchPresenceServer = grpc.ServerStreamingServer[WatchPresenceResponse]
+
 // SessionService_ServiceDesc is the grpc.ServiceDesc for SessionService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -527,6 +571,11 @@ var SessionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "WatchSessions",
 			Handler:       _SessionService_WatchSessions_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "WatchPresence",
+			Handler:       _SessionService_WatchPresence_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -1,0 +1,42 @@
+"""Presence subscriptions for event streams and WebSockets. They fail over between nodes, and repeat the
+complete state when they do."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+
+import grpc.aio
+
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import Unavailable
+from kvraft.client.wire.endpoint import answer
+from kvraft.client.wire.following import SILENCE_S_MAX
+from kvraft.client.wire.status import error_of_attempt
+from kvraft.gateway.transcoding import json_of
+from kvraft.proxy.backend import Caller, method_of
+from kvraft.v1 import session_pb2
+from kvraft.v1.session_pb2 import WatchPresenceResponse
+
+WATCH_PRESENCE = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["WatchPresence"]
+
+
+async def updates(caller: Caller, request: session_pb2.WatchPresenceRequest) -> AsyncGenerator[bytes, None]:
+    """Yields each non-empty response as JSON. Raises KvraftError."""
+    method = method_of(WATCH_PRESENCE)
+    with caller.waiting() as way:
+        attempts = way.failover.attempts()
+        while True:
+            endpoint = await attempts.next()
+            call, timeout_s, has_started = endpoint.stream(method, request), attempts.time_s, False
+            try:
+                while isinstance(response := await answer(call.read(), timeout_s), WatchPresenceResponse):
+                    timeout_s, has_started = SILENCE_S_MAX, True
+                    if response.presences:
+                        yield json_of(response)
+                attempts.failed(Unavailable("the node ended the stream", reason=Reason.CONNECTION_LOST.name))
+            except grpc.aio.AioRpcError as status:
+                attempts.failed(error_of_attempt(status, method, endpoint.address))
+            finally:
+                call.cancel()
+            if has_started:
+                attempts.succeeded()

@@ -1,0 +1,216 @@
+"""Sessions for devices that read their messages over SSE, so that they count as online.
+
+The gateway opens the session with the reader's own token, on a lease that belongs to that one stream. It
+never replaces another session: it waits until that one ends. Readers do not know the epoch, so the gateway
+substitutes it in acknowledgements with epoch 0. Any gateway recognizes such a session by its `ADDRESS`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from typing import Any
+
+from google.protobuf.message import Message
+
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import KvraftError, PermissionDenied
+from kvraft.client.users.session_watch import SessionEventKind, SessionWatch
+from kvraft.proxy.backend import Caller
+from kvraft.v1 import lease_pb2, message_pb2, session_pb2
+
+ADDRESS = "kvraft:sse"
+"""The `gateway_address` of these sessions."""
+TTL_S = 15
+"""How long a session outlives a gateway that crashed."""
+PROBE_INTERVAL_S = 2.0
+"""Interval of comments on such a stream. Over HTTP/1.1, only a write detects that the reader has left."""
+_RENEWALS_PER_TTL = 3
+_RETRY_S = 1.0
+_RELEASE_TIMEOUT_S = 2.0
+_ACKNOWLEDGE_ATTEMPTS = 3
+_STILL_OPEN = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
+_METHODS = {
+    method.name: method
+    for module in (lease_pb2, message_pb2, session_pb2)
+    for service in module.DESCRIPTOR.services_by_name.values()
+    for method in service.methods
+}
+
+
+async def _call(caller: Caller, request: Message, timeout_s: float | None = None) -> Any:
+    return await caller.call(_METHODS[operations()[type(request)].name], request, timeout_s)
+
+
+async def while_online(
+    caller: Caller,
+    request: message_pb2.PullMessagesRequest,
+    events: AsyncGenerator[bytes, None],
+    *,
+    is_required: bool,
+) -> AsyncGenerator[bytes, None]:
+    """Yields `events` and keeps a session for the device meanwhile. A reader without permission to open one
+    is refused if `is_required`, and otherwise reads without it. Raises KvraftError."""
+    async with aclosing(events):
+        first = await anext(events)  # validates the request and counts the stream against the policy
+        session = _ReaderSession(caller, request.user_id, request.device_id)
+        try:
+            try:
+                await session.start()
+            except PermissionDenied:
+                if is_required:
+                    raise
+            yield first
+            del first
+            async for event in events:
+                yield event
+        finally:
+            await session.close()
+
+
+class _ReaderSession:
+    """The lease and session of one stream."""
+
+    __slots__ = ("_caller", "_device_id", "_lease_id", "_task", "_user_id")
+
+    def __init__(self, caller: Caller, user_id: str, device_id: str) -> None:
+        self._caller = caller
+        self._user_id = user_id
+        self._device_id = device_id
+        self._lease_id = 0
+        self._task: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Makes the first attempt, and continues in the background. Raises PermissionDenied. Other errors
+        are retried, because a reader must be able to drain its queue, for example when the disk is full."""
+        self._caller.allowance.check_method("OpenSession")
+        try:
+            revision = await self._open()
+        except PermissionDenied:
+            raise
+        except KvraftError:
+            revision = 0
+        self._task = asyncio.create_task(self._keep(revision))
+
+    async def close(self) -> None:
+        """Revokes the lease, which ends the session. If that fails, the lease expires."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait((self._task,))
+        if self._lease_id:
+            with suppress(KvraftError):
+                request = lease_pb2.RevokeLeaseRequest(lease_id=self._lease_id)
+                await _call(self._caller, request, _RELEASE_TIMEOUT_S)
+
+    async def _keep(self, revision: int) -> None:
+        """Renews the lease, and opens a session whenever the device has none. `revision`: one at which it
+        had a session, or 0."""
+        while True:
+            try:
+                revision = revision or await self._open()
+                async with asyncio.TaskGroup() as tasks:
+                    renewing = tasks.create_task(self._renew())
+                    await self._until_ended(revision)
+                    renewing.cancel()
+            except* KvraftError:
+                await asyncio.sleep(_RETRY_S)
+            revision = 0
+
+    async def _open(self) -> int:
+        """Opens a session unless the device has one. Returns a revision at which it has one."""
+        if not await self._renew_once():
+            granted = await _call(self._caller, lease_pb2.GrantLeaseRequest(ttl_ms=TTL_S * 1_000))
+            self._lease_id = granted.lease.lease_id
+        request = session_pb2.OpenSessionRequest(
+            user_id=self._user_id,
+            device_id=self._device_id,
+            lease_id=self._lease_id,
+            gateway_address=ADDRESS,
+            mode=session_pb2.OPEN_MODE_FAIL_IF_OPEN,
+        )
+        try:
+            response = await _call(self._caller, request)
+        except KvraftError as error:
+            if error.reason != Reason.SESSION_OPEN.name:
+                raise
+            existing = session_pb2.GetSessionRequest(user_id=self._user_id, device_id=self._device_id)
+            response = await _call(self._caller, existing)
+        return int(response.header.revision)
+
+    async def _renew(self) -> None:
+        while True:
+            await asyncio.sleep(TTL_S / _RENEWALS_PER_TTL)
+            await self._renew_once()
+
+    async def _renew_once(self) -> bool:
+        """Returns whether there is a lease."""
+        if self._lease_id:
+            try:
+                await _call(self._caller, lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
+            except KvraftError as error:
+                if error.reason != Reason.LEASE_NOT_FOUND.name:
+                    raise
+                self._lease_id = 0
+        return bool(self._lease_id)
+
+    async def _until_ended(self, revision: int) -> None:
+        """Returns when the device's session ends after `revision`, whoever holds it."""
+        failover = self._caller.way().failover
+        watch = SessionWatch(failover, user_ids=(self._user_id,), lease_id=0, from_revision=revision + 1)
+        async with aclosing(watch.batches()) as batches:
+            async for batch in batches:
+                for event in batch.events:
+                    if event.session.device_id == self._device_id and event.kind not in _STILL_OPEN:
+                        return
+
+
+async def acknowledge(
+    caller: Caller, request: message_pb2.AcknowledgeMessagesRequest, timeout_s: float | None
+) -> Message:
+    """Acknowledges with epoch 0 or, if the device has a reader's session, with its epoch. Raises
+    KvraftError."""
+    method, attempt = _METHODS["AcknowledgeMessages"], request
+    for _ in range(_ACKNOWLEDGE_ATTEMPTS - 1):  # the session may change between two calls
+        try:
+            return await caller.call(method, attempt, timeout_s)
+        except KvraftError as error:
+            if error.reason != Reason.SESSION_SUPERSEDED.name:
+                raise
+            epoch = await _reader_epoch(caller, request, timeout_s)
+            if epoch is None:
+                raise
+            attempt = _with_epoch(request, epoch)
+    return await caller.call(method, attempt, timeout_s)
+
+
+async def _reader_epoch(
+    caller: Caller, request: message_pb2.AcknowledgeMessagesRequest, timeout_s: float | None
+) -> int | None:
+    """Returns the epoch of the device's reader session, 0 if it has no session, and None if it has another
+    kind or the caller may not look."""
+    asked = session_pb2.GetSessionRequest(user_id=request.user_id, device_id=request.device_id)
+    try:
+        session = (await _call(caller, asked, timeout_s)).session
+    except PermissionDenied:
+        return None
+    except KvraftError as error:
+        if error.reason != Reason.SESSION_NOT_FOUND.name:
+            raise
+        return 0
+    return session.epoch if session.gateway_address == ADDRESS else None
+
+
+def _with_epoch(
+    request: message_pb2.AcknowledgeMessagesRequest, epoch: int
+) -> message_pb2.AcknowledgeMessagesRequest:
+    """The cluster remembers the refusal under the request's ID, so the new request gets a derived key."""
+    changed = message_pb2.AcknowledgeMessagesRequest()
+    changed.CopyFrom(request)
+    changed.epoch = epoch
+    changed.ClearField("request_id")
+    if key := request.request_id.idempotency_key:
+        changed.request_id.idempotency_key = hashlib.sha256(b"%d:%s" % (epoch, key)).hexdigest().encode()
+    return changed

@@ -1,0 +1,92 @@
+"""Presence subscriptions of this node's clients.
+
+A subscription has no queue, only a set of users whose presence may have changed. Its reader looks them up in
+the state when it is ready to send, so a slow reader needs no additional memory and skips intermediate states.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+
+from kvraft.api import errors
+from kvraft.machine.users.space import Touched
+from kvraft.node.sharing import CONNECTION, Share
+
+NODE_USERS_MAX = 500_000
+"""Maximum watched users per node, summed over all subscriptions."""
+VIEWER_USERS_MAX = 10_000
+"""The same for one viewer, because all end users of a gateway share its connection."""
+
+
+class Subscription:
+    """The pending changes of one stream."""
+
+    __slots__ = ("_changed", "_on_change")
+
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        self._on_change = on_change
+        self._changed: dict[str, None] = {}
+
+    def mark(self, user_id: str) -> None:
+        """Notes that a user's presence may have changed."""
+        self._changed[user_id] = None
+        self._on_change()
+
+    def take(self) -> list[str]:
+        """Returns the users marked since the last call."""
+        changed, self._changed = self._changed, {}
+        return list(changed)
+
+
+class PresenceSubscriptions:
+    """All subscriptions of a node, by watched user."""
+
+    __slots__ = ("_by_user", "_by_viewer", "share")
+
+    def __init__(self) -> None:
+        self._by_user: dict[str, dict[Subscription, None]] = {}
+        self._by_viewer = Counter[str]()
+        self.share = Share(NODE_USERS_MAX)
+
+    @contextmanager
+    def subscribe(
+        self, viewer_id: str, user_ids: list[str], on_change: Callable[[], None]
+    ) -> Iterator[Subscription]:
+        """Watches distinct users while the context is entered. Raises RequestError (OVERLOADED)."""
+        connection, count = CONNECTION.get(), len(user_ids)
+        if self._by_viewer[viewer_id] + count > VIEWER_USERS_MAX:
+            raise errors.overloaded(f"a viewer may watch at most {VIEWER_USERS_MAX:,} users on one node")
+        if not self.share.take(connection, count):
+            raise errors.overloaded(self.share.refusal(connection, "users in presence subscriptions"))
+        self._by_viewer[viewer_id] += count
+        subscription = Subscription(on_change)
+        for user_id in user_ids:
+            self._by_user.setdefault(user_id, {})[subscription] = None
+        try:
+            yield subscription
+        finally:
+            for user_id in user_ids:
+                del self._by_user[user_id][subscription]
+                if not self._by_user[user_id]:
+                    del self._by_user[user_id]
+            self._by_viewer[viewer_id] -= count
+            if not self._by_viewer[viewer_id]:
+                del self._by_viewer[viewer_id]
+            self.share.give_back(connection, count)
+
+    def publish(self, touched: Touched) -> None:
+        """Marks the users whose sessions or visibility an applied entry changed."""
+        if self._by_user and (touched.sessions or touched.visibility):
+            self._mark(user_id for user_id, _ in touched.sessions)
+            self._mark(touched.visibility)
+
+    def mark_all(self) -> None:
+        """Wakes every subscription, because the state was replaced or the node stops serving."""
+        self._mark(self._by_user)
+
+    def _mark(self, user_ids: Iterable[str]) -> None:
+        for user_id in user_ids:
+            for subscription in self._by_user.get(user_id, ()):
+                subscription.mark(user_id)

@@ -1,0 +1,73 @@
+"""WatchPresence: streams the changes in what GetPresence would return to one viewer.
+
+A response is sent only if the viewer's result differs from the last one sent, or after a fixed idle interval.
+The events of a hidden user therefore affect neither the content nor the schedule of responses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from kvraft.api import errors
+from kvraft.machine.users.presence import Presence, presence
+from kvraft.node.serving import Serving
+from kvraft.rpc.context import Context
+from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.sending import send
+from kvraft.rpc.users.session_requests import watched_users
+from kvraft.v1 import session_pb2
+
+IDLE_INTERVAL_S = 10.0
+
+
+def presence_message(user_id: str, seen: Presence) -> session_pb2.GetPresenceResponse.Presence:
+    """Returns a user's entry in a response."""
+    message = session_pb2.GetPresenceResponse.Presence(user_id=user_id, online=seen.online)
+    if seen.last_seen_day_ms:
+        message.last_seen_day.FromMilliseconds(seen.last_seen_day_ms)
+    return message
+
+
+class PresenceWatch:
+    """Serves the presence subscriptions of one node."""
+
+    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+        self._node = node
+        self._headers = headers
+        self._reader_timeout_s = reader_timeout_s
+
+    async def serve(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
+        """Serves a subscription until the client leaves. Raises RequestError, also when the node stops."""
+        node, user_ids = self._node, watched_users(request)
+        clock, ready = asyncio.get_running_loop().time, asyncio.Event()
+        sent: dict[str, Presence] = {}
+        due_s = 0.0
+        await node.fresh()
+        with node.watches.presence.subscribe(request.viewer_id, user_ids, ready.set) as subscription:
+            while True:
+                if node.watches.is_shut:
+                    raise errors.shutting_down()
+                ready.clear()
+                response = self._changes(request.viewer_id, subscription.take() if sent else user_ids, sent)
+                if response.presences or clock() >= due_s:
+                    await send(context, response, self._reader_timeout_s)
+                    due_s = clock() + IDLE_INTERVAL_S
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(due_s):
+                        await ready.wait()
+                if node.leader_id is None:
+                    await node.fresh()  # an isolated node fails here instead of serving old state forever
+
+    def _changes(
+        self, viewer_id: str, user_ids: list[str], sent: dict[str, Presence]
+    ) -> session_pb2.WatchPresenceResponse:
+        """Returns the entries that differ from `sent`, and updates it."""
+        state = self._node.state
+        response = session_pb2.WatchPresenceResponse(header=self._headers.at(self._node.revision))
+        for user_id in user_ids:
+            seen = presence(state, user_id, viewer_id)
+            if sent.get(user_id) != seen:
+                sent[user_id] = seen
+                response.presences.append(presence_message(user_id, seen))
+        return response

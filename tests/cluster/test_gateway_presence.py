@@ -1,0 +1,180 @@
+"""Presence subscriptions and the sessions of SSE readers, with mTLS, RBAC and end users' JWTs."""
+
+from __future__ import annotations
+
+import json
+import signal
+import socket as sockets
+import uuid
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPResponse
+from typing import Any
+
+import grpc
+import pytest
+from websockets.sync.client import connect
+
+from kvraft.client import SyncClient
+from kvraft.testing import LocalCluster
+from kvraft.v1 import session_pb2, session_pb2_grpc
+from tests.cluster.fronts import EVENTS, Front, bearer, secured_front
+from tests.cluster.harness import PATIENCE_S, until
+from tests.cluster.test_gateway_end_users import authorize, inbox, next_event, receive
+
+pytestmark = pytest.mark.slow
+
+
+class Site:
+    """A secured cluster and its gateway."""
+
+    def __init__(self, cluster: LocalCluster, gateway: Front, service: SyncClient) -> None:
+        self.cluster, self.gateway, self.service = cluster, gateway, service
+
+    def login(self, user: str) -> str:
+        self.service.sessions.register_device(user, "phone")
+        return self.cluster.user_token(user, device_id="phone")
+
+    @contextmanager
+    def stream(self, path: str, token: str, gateway: Front | None = None) -> Iterator[HTTPResponse]:
+        with closing((gateway or self.gateway).connection()) as connection:
+            connection.request("GET", path, headers=EVENTS | bearer(token))
+            yield connection.getresponse()
+            connection.sock.shutdown(sockets.SHUT_RDWR)
+
+    def session(self, user: str) -> Any:
+        return self.gateway.ask("GET", f"/v1/users/{user}/devices/phone/session").json.get("session", {})
+
+    def open_session(self, user: str) -> str:
+        """Returns the lease of a new session."""
+        lease = self.gateway.ask("POST", "/v1/leases", {"ttlMs": 600_000}).json["lease"]["leaseId"]
+        opened = self.gateway.ask("POST", f"/v1/users/{user}/devices/phone/session", {"leaseId": lease})
+        assert opened.status == 200, opened.body
+        return lease
+
+    def acknowledge(self, user: str, token: str, key: str = "") -> Any:
+        headers = bearer(token) | ({"Idempotency-Key": key} if key else {})
+        return self.gateway.ask("POST", f"{inbox(user)}:acknowledge", {"throughSeq": 1}, headers).json
+
+
+def online(response: Any) -> dict[str, bool]:
+    return {each["userId"]: each["online"] for each in response["presences"]}
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    with (
+        LocalCluster(auth=True) as cluster,
+        secured_front(cluster) as gateway,
+        SyncClient(
+            cluster.endpoints, tls=cluster.tls, token=cluster.service_token, timeout_s=PATIENCE_S
+        ) as service,
+    ):
+        yield Site(cluster, gateway, service)
+
+
+def test_a_reader_is_online_and_acknowledges_without_an_epoch(site: Site) -> None:
+    ann, bob = site.login("ann"), site.login("bob")
+    site.service.messages.send("sender", to="ann", payload=b"hello")
+    with site.stream("/v1/presence:watch?userIds=ann", bob) as presence:
+        assert online(next_event(presence)) == {"ann": False}
+        with site.stream(f"{inbox('ann')}?online=true", ann) as messages:
+            assert next_event(messages)["seq"] == "1"
+            assert online(next_event(presence)) == {"ann": True}
+            key = str(uuid.uuid4())
+            assert [site.acknowledge("ann", ann, key)["acknowledged"] for _ in range(2)] == [1, 1]
+        assert online(next_event(presence)) == {"ann": False}
+
+
+def test_a_reader_has_no_session_unless_it_asks(site: Site) -> None:
+    token = site.login("cid")
+    site.service.messages.send("sender", to="cid", payload=b"hello")
+    with site.stream(inbox("cid"), token) as messages:
+        next_event(messages)
+        assert site.session("cid") == {}
+    with site.stream(f"{inbox('cid')}?online=yes", token) as refused:
+        assert (refused.status, b"online must be" in refused.read()) == (400, True)
+
+
+def test_a_reader_yields_to_other_sessions(site: Site) -> None:
+    token = site.login("dan")
+    site.service.messages.send("sender", to="dan", payload=b"hello")
+    lease = site.open_session("dan")
+    with site.stream(f"{inbox('dan')}?online=true", token) as messages:
+        next_event(messages)
+        for _ in range(2):  # a session from before the stream, then one that replaces the stream's
+            assert site.session("dan")["leaseId"] == lease
+            assert site.acknowledge("dan", token)["reason"] == "SESSION_SUPERSEDED"
+            site.gateway.ask("DELETE", f"/v1/leases/{lease}")
+            until(lambda: site.session("dan").get("gatewayAddress") == "kvraft:sse", "the reader's session")
+            lease = site.open_session("dan")
+
+
+def test_a_socket_follows_presence_across_a_token_refresh(site: Site) -> None:
+    token = site.login("eve")
+    site.login("fay")
+    with connect(f"ws://{site.gateway.address}/v1/socket", proxy=None) as socket:
+        authorize(socket, token)
+        socket.send(json.dumps({"watchPresence": {"viewerId": "fay", "userIds": ["fay"]}}))
+        assert receive(socket, "presenceProblem")["reason"] == "FORBIDDEN"
+        socket.send(json.dumps({"watchPresence": {"userIds": ["fay"]}}))
+        assert online(receive(socket, "presence")) == {"fay": False}
+        authorize(socket, site.login("eve"))
+        assert online(receive(socket, "presence")) == {"fay": False}
+        site.open_session("fay")
+        assert online(receive(socket, "presence")) == {"fay": True}
+        site.service.contacts.block("fay", "eve")
+        assert online(receive(socket, "presence")) == {"fay": False}
+
+
+def test_subscriptions_end_with_the_token(site: Site) -> None:
+    token = site.login("gus")
+    with (
+        grpc.insecure_channel(site.gateway.address, [("grpc.enable_http_proxy", 0)]) as channel,
+        site.stream("/v1/presence:watch?userIds=nobody", token) as events,
+    ):
+        call = session_pb2_grpc.SessionServiceStub(channel).WatchPresence(
+            session_pb2.WatchPresenceRequest(user_ids=["nobody"]),
+            metadata=[("authorization", f"Bearer {token}")],
+            timeout=PATIENCE_S,
+        )
+        assert [each.user_id for each in next(call).presences] == ["nobody"]
+        assert online(next_event(events)) == {"nobody": False}
+        site.service.sessions.revoke("gus")
+        assert next_event(events)["reason"] == "SESSION_REVOKED"
+        with pytest.raises(grpc.RpcError) as ended:
+            list(call)
+        assert ended.value.code() == grpc.StatusCode.UNAVAILABLE
+
+
+@pytest.mark.nightly
+def test_sessions_by_default_end_with_a_crashed_gateway(site: Site) -> None:
+    token = site.login("hal")
+    site.service.messages.send("sender", to="hal", payload=b"hello")
+    with secured_front(site.cluster, "--sse-online") as other, site.stream(inbox("hal"), token, other):
+        until(lambda: bool(site.session("hal")), "the reader's session")
+        assert site.acknowledge("hal", token)["acknowledged"] == 1  # at the first gateway
+        other.process.send_signal(signal.SIGKILL)
+        until(lambda: not site.session("hal"), "the end of the session")
+
+
+@pytest.mark.nightly
+def test_streams_survive_the_loss_of_each_node(site: Site) -> None:
+    ivy, jon = site.login("ivy"), site.login("jon")
+    with (
+        site.stream(f"{inbox('ivy')}?online=true", ivy),
+        site.stream("/v1/presence:watch?userIds=ivy", jon) as presence,
+    ):
+        while not online(next_event(presence))["ivy"]:
+            pass
+        epoch = site.session("ivy")["epoch"]
+        for node_id in site.cluster.node_ids:
+            site.cluster.kill(node_id)
+            site.service.contacts.block("ivy", "jon")
+            while online(next_event(presence))["ivy"]:
+                pass
+            site.service.contacts.unblock("ivy", "jon")
+            while not online(next_event(presence))["ivy"]:
+                pass
+            site.cluster.start(node_id)
+        assert site.session("ivy")["epoch"] == epoch
