@@ -5,6 +5,7 @@ Modules:
     operations     every RPC and command, as the protos describe it
     limits         size and count limits
     reasons        the table of error reasons
+    reason_rows    the columns of that table
     errors         the exception for a failed request
     authorization  request metadata that carries credentials
     addresses      parsing and checking network addresses

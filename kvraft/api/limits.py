@@ -106,6 +106,25 @@ NACK_DELAY_S_MAX = 3_600
 NACK_REASON_BYTES_MAX = 256
 """Maximum size of the reason in a negative acknowledgement."""
 
+# --- History and push ---
+
+HISTORY_AGE_MS_DEFAULT = 366 * DAY_MS
+"""Default retention of history by age."""
+HISTORY_AGE_MS_MAX = 36_600 * DAY_MS
+"""Maximum retention of history by age."""
+HISTORY_MESSAGES_DEFAULT = 100_000
+"""Default retention of history by count, per conversation."""
+HISTORY_MESSAGES_MAX = 10_000_000
+"""Maximum retention of history by count, per conversation."""
+READ_RECEIPT_MESSAGES_MAX = 1_000
+"""Newest messages of one MarkRead whose senders receive a read receipt."""
+PUSH_TOKEN_BYTES_MAX = 4_096
+"""Maximum size of a push token."""
+PUSH_ENTRIES_MAX = 256
+"""Maximum push entries leased or acknowledged per request."""
+PUSH_LEASE_S_MAX = 3_600
+"""Maximum lease duration and retry delay of a push entry."""
+
 # --- Authentication and RBAC ---
 
 ROLES_MAX = 100

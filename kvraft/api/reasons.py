@@ -6,63 +6,20 @@ Names and numbers are never reused.
 
 from __future__ import annotations
 
-from enum import Enum
-from typing import Literal
-
 from kvraft.api import limits
+from kvraft.api.reason_rows import Action, Applied, ReasonRow, Row
+from kvraft.api.reason_rows import row as _row
+
+__all__ = ["DOMAIN", "UNREAD", "Action", "Applied", "Reason", "Row", "stored_reason"]
 
 DOMAIN = "kvraft"
 """The domain of `google.rpc.ErrorInfo`."""
 UNREAD = "unread"
 """`ErrorInfo` metadata key, set when a stream was rejected before any of its requests was processed."""
 
-Applied = Literal["no", "unknown"]
-"""Whether the call took effect: "no" is final; "unknown" means that it may have, or still may."""
 
-Action = Literal["give up", "repeat", "repeat elsewhere", "register again"]
-"""How a client handles the error: report it, retry, fail over to another node or register a new client ID."""
-
-Row = tuple[str, str, str, Applied, Action, int, int]
-
-
-def _row(
-    code: str,
-    what: str,
-    advice: str = "",
-    *,
-    applied: Applied = "no",
-    action: Action = "give up",
-    number: int = 0,
-    retry_after_ms: int = 0,
-) -> Row:
-    return code, what, advice, applied, action, number, retry_after_ms
-
-
-class Reason(Enum):
+class Reason(ReasonRow):
     """Why a call failed."""
-
-    def __init__(  # noqa: PLR0917 - an enum hands its rows over in this way
-        self,
-        code: str,
-        what: str,
-        advice: str,
-        applied: Applied,
-        action: Action,
-        number: int,
-        retry_after_ms: int,
-    ) -> None:
-        self.code = code
-        """Name of the gRPC status code."""
-        self.what = what
-        """Description. `{subject}` is a placeholder for the ID or limit concerned."""
-        self.advice = advice
-        """Suggested remedy."""
-        self.applied: Applied = applied
-        self.action: Action = action
-        self.number = number
-        """On-disk code if the state machine returns this reason, otherwise 0."""
-        self.retry_after_ms = retry_after_ms
-        """Suggested retry delay in milliseconds (0: unknown)."""
 
     # --- any call -------------------------------------------------------------------------------
 
@@ -455,6 +412,19 @@ class Reason(Enum):
         f"{limits.AHEAD_MS_MAX // limits.DAY_MS} days ahead",
         number=53,
     )
+    MESSAGE_NOT_FOUND = _row(
+        "NOT_FOUND",
+        "the sender has no such message in this conversation",
+        "give the revision of a message that is more than 24 hours old",
+        number=54,
+    )
+    DEVICE_LIST_STALE = _row(
+        "FAILED_PRECONDITION",
+        "the payloads do not match the devices of the recipient and the sender",
+        "add the missing devices, remove the extra ones and send again",
+        number=55,
+    )
+    CONVERSATION_NOT_FOUND = _row("NOT_FOUND", "the user has no history in this conversation", number=56)
 
     # --- said by the client library -------------------------------------------------------------
 

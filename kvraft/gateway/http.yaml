@@ -25,6 +25,8 @@ http:
     # Messages.
     - {selector: kvraft.v1.MessageService.SendMessage, post: "/v1/messages", body: "*"}
     - {selector: kvraft.v1.MessageService.BatchSendMessages, post: "/v1/messages:batchSend", body: "*"}
+    - {selector: kvraft.v1.MessageService.EditMessage, post: "/v1/messages:edit", body: "*"}
+    - {selector: kvraft.v1.MessageService.DeleteMessage, post: "/v1/messages:delete", body: "*"}
     - selector: kvraft.v1.MessageService.PullMessages
       get: "/v1/users/{user_id}/devices/{device_id}/messages"
     - selector: kvraft.v1.MessageService.AcknowledgeMessages
@@ -43,6 +45,23 @@ http:
     - selector: kvraft.v1.MessageService.DeleteDeadLetters
       post: "/v1/users/{user_id}/devices/{device_id}/deadLetters:delete"
       body: "*"
+
+    # History and settings. A conversation is named by `peerId` or `groupId`.
+    - {selector: kvraft.v1.HistoryService.ListConversations, get: "/v1/users/{user_id}/conversations"}
+    - {selector: kvraft.v1.HistoryService.GetConversation, get: "/v1/users/{user_id}/conversation"}
+    - {selector: kvraft.v1.HistoryService.ListHistory, get: "/v1/users/{user_id}/history"}
+    - {selector: kvraft.v1.HistoryService.MarkRead, post: "/v1/users/{user_id}/history:markRead", body: "*"}
+    - {selector: kvraft.v1.SettingsService.GetUserSettings, get: "/v1/users/{user_id}/settings"}
+    - {selector: kvraft.v1.SettingsService.UpdateUserSettings, patch: "/v1/users/{user_id}/settings", body: "*"}
+
+    # Push tokens and the push feed.
+    - selector: kvraft.v1.PushService.SetPushToken
+      put: "/v1/users/{user_id}/devices/{device_id}/pushToken"
+      body: token
+    - {selector: kvraft.v1.PushService.DeletePushToken, delete: "/v1/users/{user_id}/devices/{device_id}/pushToken"}
+    - {selector: kvraft.v1.PushService.ListPushTokens, get: "/v1/users/{user_id}/pushTokens"}
+    - {selector: kvraft.v1.PushService.LeasePushEntries, post: "/v1/pushEntries:lease", body: "*"}
+    - {selector: kvraft.v1.PushService.AcknowledgePushEntries, post: "/v1/pushEntries:acknowledge", body: "*"}
 
     # Devices, sessions, presence.
     - {selector: kvraft.v1.SessionService.RegisterDevice, put: "/v1/users/{user_id}/devices/{device_id}", body: "*"}

@@ -18,3 +18,5 @@ SENDER_COLLAPSE_KEYS = 2
 """An end user's collapse key replaces only that user's messages."""
 BLOCKED_INVITATIONS = 2
 """A user is not added to a group by someone they have blocked."""
+MESSENGER_OPTIONS = 2
+"""Sends, groups and roles accept the fields for history, sender copies, events and the push feed."""

@@ -19,6 +19,7 @@ cdef class Outgoing:
     cdef public str conversation_id
     cdef public bint request_receipt
     cdef public object view
+    cdef public bint keep_history, copy_to_sender
 
 @cython.final
 cdef class Acknowledgement:

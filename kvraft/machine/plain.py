@@ -46,6 +46,9 @@ class Outgoing:
     request_receipt: bool
     view: int = 0
     """Of the request, if it was scanned. It affects only the response."""
+    keep_history: bool = False
+    copy_to_sender: bool = False
+    """The options of the request."""
 
 
 @dataclass
@@ -60,7 +63,7 @@ class Acknowledgement:
 
 
 Plain = Put | Outgoing | Acknowledgement
-"""An outgoing message stands for a send to a user, without media, times or collapse key."""
+"""An outgoing message stands for a send to a user, without media, times, collapse key or device payloads."""
 
 
 def outgoing(message: message_pb2.Message) -> Outgoing:
@@ -177,4 +180,6 @@ def _outgoing(reader: Reader) -> Outgoing | None:
     message.request_receipt = reader.integer(11, 1) == 1
     is_complete = reader.leave(outer)
     message.view = reader.integer(7, _VIEW_MAX)
+    message.keep_history = reader.integer(9, 1) == 1
+    message.copy_to_sender = reader.integer(10, 1) == 1
     return message if is_complete and is_time_valid else None

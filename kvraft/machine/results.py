@@ -132,6 +132,8 @@ class Failed:
     """The number it is about, if there is one: a client, a lease."""
     name: str = field(default="", compare=False)
     """The id it is about, where a request holds several. Not kept with the answer: only for people."""
+    metadata: tuple[tuple[str, str], ...] = field(default=(), compare=False)
+    """Machine-readable details. Like `name`, they are not stored for retries."""
 
 
 Result = (

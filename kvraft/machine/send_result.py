@@ -34,6 +34,10 @@ class SendResult:
         return SendResult(b"\x01" + self.packed[1:])
 
     @property
+    def revision(self) -> int:
+        return int(_HEAD.unpack_from(self.packed)[2])
+
+    @property
     def accept_ms(self) -> int:
         return int(_HEAD.unpack_from(self.packed)[3])
 

@@ -13,7 +13,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine.users import commands, groups
 from kvraft.machine.work import COMMAND_WORK_MAX, QUEUE_WORK
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import message_pb2, user_data_pb2
+from kvraft.v1 import user_data_pb2
 
 _COMPARED_RANGE = 1_000
 _DEVICES_OF_USER = 2
@@ -68,11 +68,13 @@ def of_user_data(state: StateReader, command: user_data_pb2.UserDataCommand) -> 
     """Returns the work of a command of user data."""
     kind = command.WhichOneof("command")
     if kind == "send_message":
-        return _of_send(state, command.send_message.message)
+        return _of_send(state, command.send_message.message.group_id)
+    if kind in ("edit_message", "delete_message"):
+        return 2 * _of_send(state, getattr(command, kind).group_id)  # the copies and the event
     return commands.work_of(kind)
 
 
-def _of_send(state: StateReader, message: message_pb2.Message) -> int:
-    group = groups.find(state, message.group_id) if message.group_id else None
+def _of_send(state: StateReader, group_id: str) -> int:
+    group = groups.find(state, group_id) if group_id else None
     recipients = 1 if group is None else group.member_count
     return recipients * RECIPIENT_WORK

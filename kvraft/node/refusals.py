@@ -25,4 +25,4 @@ def request_error(failed: Failed) -> RequestError:
         what = f"{failed.name!r}: {what}"
     if failed.reason is Reason.RANGE_TOO_LARGE:
         what += f" (the limit is {failed.subject:,} {_LIMITED.get(failed.subject, 'keys')})"
-    return RequestError.of(failed.reason, what)
+    return RequestError.of(failed.reason, what, metadata=dict(failed.metadata))

@@ -25,8 +25,10 @@ from kvraft.rpc.unary_batches import UnaryBatches
 from kvraft.rpc.users.admin_service import AdminServicer
 from kvraft.rpc.users.contact_service import ContactServicer
 from kvraft.rpc.users.group_service import GroupServicer
+from kvraft.rpc.users.history_service import HistoryServicer, SettingsServicer
 from kvraft.rpc.users.message_service import MessageServicer
 from kvraft.rpc.users.prekey_service import PrekeyServicer
+from kvraft.rpc.users.push_service import PushServicer
 from kvraft.rpc.users.session_service import SessionServicer
 from kvraft.rpc.writes import Writes
 from kvraft.transport.interfaces import BatchingServer
@@ -72,6 +74,9 @@ class ClientPort:
             "ContactService": ContactServicer(node, headers),
             "GroupService": GroupServicer(node, headers),
             "MessageService": MessageServicer(node, headers, writes),
+            "HistoryService": HistoryServicer(node, headers),
+            "SettingsService": SettingsServicer(node, headers),
+            "PushService": PushServicer(node, headers, writes),
             "AuthService": AuthServicer(node, headers, self.authority),
             "AdminService": AdminServicer(
                 node, headers, backups_kept=backups_kept, reader_timeout_s=reader_timeout_s

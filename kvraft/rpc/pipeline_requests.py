@@ -233,6 +233,7 @@ def _fill_result(
         getattr(written.user_data, result.kind).CopyFrom(result.response)
     elif isinstance(result, Failed):
         fill_error(written.error, request_error(result))
+        written.error.metadata.update(dict(result.metadata))
     else:
         kind = command.WhichOneof("command")
         assert kind is not None

@@ -119,6 +119,8 @@ class Rights:
             case "users" if access in self._users:
                 return wanted.users.startswith(self._users[access])
             case "resource" if access in self._resources:
+                if wanted.resource == operation_pb2.RESOURCE_PUSH_FEED:
+                    return self._may_use(access, wanted.resource)
                 return wanted.resource in self._resources[access]
             case _:
                 raise invalid("can", "is not a grantable resource")
@@ -128,6 +130,8 @@ class Rights:
             return True
         if resource == operation_pb2.RESOURCE_CLUSTER and access == _WRITE:
             return self._may_write  # to register as a client, which whoever writes has to
+        if resource == operation_pb2.RESOURCE_PUSH_FEED and "" in self._users[access]:
+            return True  # the feed holds only data of users
         return resource in self._resources[access]
 
     def _check_values(self, access: operation_pb2.Access, field: Field, values: Sequence[Any]) -> None:
@@ -193,4 +197,5 @@ def _words(resource: operation_pb2.Resource) -> str:
         operation_pb2.RESOURCE_CLUSTER: "the cluster",
         operation_pb2.RESOURCE_AUTH: "auth settings",
         operation_pb2.RESOURCE_ALL_DATA: "all stored data",
+        operation_pb2.RESOURCE_PUSH_FEED: "the push feed",
     }[resource]

@@ -4,6 +4,7 @@ from google.protobuf import field_mask_pb2 as _field_mask_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
+from kvraft.v1 import settings_pb2 as _settings_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -25,7 +26,7 @@ GROUP_ROLE_ADMIN: GroupRole
 GROUP_ROLE_OWNER: GroupRole
 
 class Group(_message.Message):
-    __slots__ = ("group_id", "title", "data", "member_count", "create_time", "etag", "mod_revision")
+    __slots__ = ("group_id", "title", "data", "member_count", "create_time", "etag", "mod_revision", "membership_events", "history_retention")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TITLE_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +34,8 @@ class Group(_message.Message):
     CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
     ETAG_FIELD_NUMBER: _ClassVar[int]
     MOD_REVISION_FIELD_NUMBER: _ClassVar[int]
+    MEMBERSHIP_EVENTS_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_RETENTION_FIELD_NUMBER: _ClassVar[int]
     group_id: str
     title: str
     data: bytes
@@ -40,7 +43,9 @@ class Group(_message.Message):
     create_time: _timestamp_pb2.Timestamp
     etag: str
     mod_revision: int
-    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ...) -> None: ...
+    membership_events: bool
+    history_retention: _settings_pb2.Retention
+    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ..., membership_events: _Optional[bool] = ..., history_retention: _Optional[_Union[_settings_pb2.Retention, _Mapping]] = ...) -> None: ...
 
 class GroupMember(_message.Message):
     __slots__ = ("user_id", "role", "join_revision")

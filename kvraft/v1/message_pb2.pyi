@@ -3,6 +3,7 @@ import datetime
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
+from kvraft.v1 import group_pb2 as _group_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -23,6 +24,17 @@ class ContentType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CONTENT_TYPE_LOCATION: _ClassVar[ContentType]
     CONTENT_TYPE_RECEIPT: _ClassVar[ContentType]
     CONTENT_TYPE_OPAQUE: _ClassVar[ContentType]
+    CONTENT_TYPE_EVENT: _ClassVar[ContentType]
+
+class MembershipChange(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    MEMBERSHIP_CHANGE_UNSPECIFIED: _ClassVar[MembershipChange]
+    MEMBERSHIP_CHANGE_CREATED: _ClassVar[MembershipChange]
+    MEMBERSHIP_CHANGE_ADDED: _ClassVar[MembershipChange]
+    MEMBERSHIP_CHANGE_REMOVED: _ClassVar[MembershipChange]
+    MEMBERSHIP_CHANGE_LEFT: _ClassVar[MembershipChange]
+    MEMBERSHIP_CHANGE_ROLE_CHANGED: _ClassVar[MembershipChange]
+    MEMBERSHIP_CHANGE_DELETED: _ClassVar[MembershipChange]
 
 class SendView(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -47,6 +59,14 @@ CONTENT_TYPE_IMAGE: ContentType
 CONTENT_TYPE_LOCATION: ContentType
 CONTENT_TYPE_RECEIPT: ContentType
 CONTENT_TYPE_OPAQUE: ContentType
+CONTENT_TYPE_EVENT: ContentType
+MEMBERSHIP_CHANGE_UNSPECIFIED: MembershipChange
+MEMBERSHIP_CHANGE_CREATED: MembershipChange
+MEMBERSHIP_CHANGE_ADDED: MembershipChange
+MEMBERSHIP_CHANGE_REMOVED: MembershipChange
+MEMBERSHIP_CHANGE_LEFT: MembershipChange
+MEMBERSHIP_CHANGE_ROLE_CHANGED: MembershipChange
+MEMBERSHIP_CHANGE_DELETED: MembershipChange
 SEND_VIEW_UNSPECIFIED: SendView
 SEND_VIEW_SENDER: SendView
 SEND_VIEW_SERVICE: SendView
@@ -71,7 +91,7 @@ class MediaRef(_message.Message):
     def __init__(self, uri: _Optional[str] = ..., size_bytes: _Optional[int] = ..., mime_type: _Optional[str] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt")
+    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time")
     MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -83,6 +103,8 @@ class Message(_message.Message):
     CONVERSATION_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_TIME_FIELD_NUMBER: _ClassVar[int]
     REQUEST_RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    EVENT_FIELD_NUMBER: _ClassVar[int]
+    EDIT_TIME_FIELD_NUMBER: _ClassVar[int]
     message_id: str
     sender_id: str
     sender_device_id: str
@@ -94,7 +116,54 @@ class Message(_message.Message):
     conversation_id: str
     client_time: _timestamp_pb2.Timestamp
     request_receipt: bool
-    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ...) -> None: ...
+    event: MessageEvent
+    edit_time: _timestamp_pb2.Timestamp
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class MessageEvent(_message.Message):
+    __slots__ = ("edited", "deleted", "read", "membership")
+    class Target(_message.Message):
+        __slots__ = ("message_id", "revision")
+        MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
+        REVISION_FIELD_NUMBER: _ClassVar[int]
+        message_id: str
+        revision: int
+        def __init__(self, message_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+    class Read(_message.Message):
+        __slots__ = ("through_revision",)
+        THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+        through_revision: int
+        def __init__(self, through_revision: _Optional[int] = ...) -> None: ...
+    class Membership(_message.Message):
+        __slots__ = ("change", "user_ids", "role", "new_owner_id")
+        CHANGE_FIELD_NUMBER: _ClassVar[int]
+        USER_IDS_FIELD_NUMBER: _ClassVar[int]
+        ROLE_FIELD_NUMBER: _ClassVar[int]
+        NEW_OWNER_ID_FIELD_NUMBER: _ClassVar[int]
+        change: MembershipChange
+        user_ids: _containers.RepeatedScalarFieldContainer[str]
+        role: _group_pb2.GroupRole
+        new_owner_id: str
+        def __init__(self, change: _Optional[_Union[MembershipChange, str]] = ..., user_ids: _Optional[_Iterable[str]] = ..., role: _Optional[_Union[_group_pb2.GroupRole, str]] = ..., new_owner_id: _Optional[str] = ...) -> None: ...
+    EDITED_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
+    edited: MessageEvent.Target
+    deleted: MessageEvent.Target
+    read: MessageEvent.Read
+    membership: MessageEvent.Membership
+    def __init__(self, edited: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., deleted: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., read: _Optional[_Union[MessageEvent.Read, _Mapping]] = ..., membership: _Optional[_Union[MessageEvent.Membership, _Mapping]] = ...) -> None: ...
+
+class DevicePayload(_message.Message):
+    __slots__ = ("user_id", "device_id", "payload")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    device_id: str
+    payload: bytes
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., payload: _Optional[bytes] = ...) -> None: ...
 
 class Receipt(_message.Message):
     __slots__ = ("user_id", "device_id", "message_ids", "acknowledge_time")
@@ -121,7 +190,7 @@ class DeviceResult(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., seq: _Optional[int] = ..., queue_full: _Optional[bool] = ...) -> None: ...
 
 class SendMessageRequest(_message.Message):
-    __slots__ = ("message", "expire_time", "ttl", "deliver_time", "collapse_key", "ephemeral", "view", "request_id")
+    __slots__ = ("message", "expire_time", "ttl", "deliver_time", "collapse_key", "ephemeral", "view", "request_id", "keep_history", "copy_to_sender", "device_payloads")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
@@ -130,6 +199,9 @@ class SendMessageRequest(_message.Message):
     EPHEMERAL_FIELD_NUMBER: _ClassVar[int]
     VIEW_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    KEEP_HISTORY_FIELD_NUMBER: _ClassVar[int]
+    COPY_TO_SENDER_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
     message: Message
     expire_time: _timestamp_pb2.Timestamp
     ttl: _duration_pb2.Duration
@@ -138,7 +210,10 @@ class SendMessageRequest(_message.Message):
     ephemeral: bool
     view: SendView
     request_id: _common_pb2.RequestId
-    def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., deliver_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., collapse_key: _Optional[str] = ..., ephemeral: _Optional[bool] = ..., view: _Optional[_Union[SendView, str]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    keep_history: bool
+    copy_to_sender: bool
+    device_payloads: _containers.RepeatedCompositeFieldContainer[DevicePayload]
+    def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., deliver_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., collapse_key: _Optional[str] = ..., ephemeral: _Optional[bool] = ..., view: _Optional[_Union[SendView, str]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., keep_history: _Optional[bool] = ..., copy_to_sender: _Optional[bool] = ..., device_payloads: _Optional[_Iterable[_Union[DevicePayload, _Mapping]]] = ...) -> None: ...
 
 class SendMessageResponse(_message.Message):
     __slots__ = ("header", "accept_time", "duplicate", "outcome", "device_results", "queued_devices")
@@ -182,14 +257,79 @@ class BatchSendMessagesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., results: _Optional[_Iterable[_Union[BatchSendMessagesResponse.Result, _Mapping]]] = ...) -> None: ...
 
 class SendError(_message.Message):
-    __slots__ = ("code", "reason", "message")
+    __slots__ = ("code", "reason", "message", "metadata")
+    class MetadataEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     CODE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
     code: int
     reason: str
     message: str
-    def __init__(self, code: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
+    metadata: _containers.ScalarMap[str, str]
+    def __init__(self, code: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
+class EditMessageRequest(_message.Message):
+    __slots__ = ("message_id", "sender_id", "device_id", "user_id", "group_id", "revision", "payload", "device_payloads", "request_id")
+    MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
+    SENDER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    message_id: str
+    sender_id: str
+    device_id: str
+    user_id: str
+    group_id: str
+    revision: int
+    payload: bytes
+    device_payloads: _containers.RepeatedCompositeFieldContainer[DevicePayload]
+    request_id: _common_pb2.RequestId
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., revision: _Optional[int] = ..., payload: _Optional[bytes] = ..., device_payloads: _Optional[_Iterable[_Union[DevicePayload, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class EditMessageResponse(_message.Message):
+    __slots__ = ("header", "edit_time")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    EDIT_TIME_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    edit_time: _timestamp_pb2.Timestamp
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class DeleteMessageRequest(_message.Message):
+    __slots__ = ("message_id", "sender_id", "device_id", "user_id", "group_id", "revision", "request_id")
+    MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
+    SENDER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    message_id: str
+    sender_id: str
+    device_id: str
+    user_id: str
+    group_id: str
+    revision: int
+    request_id: _common_pb2.RequestId
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., revision: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class DeleteMessageResponse(_message.Message):
+    __slots__ = ("header", "deleted")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    deleted: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class ReceiveMessagesRequest(_message.Message):
     __slots__ = ("commands",)

@@ -48,6 +48,16 @@ class MessageServiceStub:
                 request_serializer=kvraft_dot_v1_dot_message__pb2.BatchSendMessagesRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_message__pb2.BatchSendMessagesResponse.FromString,
                 _registered_method=True)
+        self.EditMessage = channel.unary_unary(
+                '/kvraft.v1.MessageService/EditMessage',
+                request_serializer=kvraft_dot_v1_dot_message__pb2.EditMessageRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.EditMessageResponse.FromString,
+                _registered_method=True)
+        self.DeleteMessage = channel.unary_unary(
+                '/kvraft.v1.MessageService/DeleteMessage',
+                request_serializer=kvraft_dot_v1_dot_message__pb2.DeleteMessageRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.DeleteMessageResponse.FromString,
+                _registered_method=True)
         self.ReceiveMessages = channel.stream_stream(
                 '/kvraft.v1.MessageService/ReceiveMessages',
                 request_serializer=kvraft_dot_v1_dot_message__pb2.ReceiveMessagesRequest.SerializeToString,
@@ -120,6 +130,24 @@ class MessageServiceServicer:
     def BatchSendMessages(self, request, context):
         """Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
         in SendMessage.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def EditMessage(self, request, context):
+        """Replaces the payload of a message in the history and in every queue that still holds it. Each
+        device of the participants also receives an `edited` event. Only the sender's own messages can
+        be named: any other, and a deleted one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteMessage(self, request, context):
+        """Deletes a message for everyone: removes it from every queue that still holds it and leaves a
+        placeholder in the history. Each device of the participants also receives a `deleted` event.
+        Errors are as for EditMessage, except that deleting a message again succeeds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -203,6 +231,16 @@ def add_MessageServiceServicer_to_server(servicer, server):
                     servicer.BatchSendMessages,
                     request_deserializer=kvraft_dot_v1_dot_message__pb2.BatchSendMessagesRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_message__pb2.BatchSendMessagesResponse.SerializeToString,
+            ),
+            'EditMessage': grpc.unary_unary_rpc_method_handler(
+                    servicer.EditMessage,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.EditMessageRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.EditMessageResponse.SerializeToString,
+            ),
+            'DeleteMessage': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteMessage,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.DeleteMessageRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.DeleteMessageResponse.SerializeToString,
             ),
             'ReceiveMessages': grpc.stream_stream_rpc_method_handler(
                     servicer.ReceiveMessages,
@@ -308,6 +346,60 @@ class MessageService:
             '/kvraft.v1.MessageService/BatchSendMessages',
             kvraft_dot_v1_dot_message__pb2.BatchSendMessagesRequest.SerializeToString,
             kvraft_dot_v1_dot_message__pb2.BatchSendMessagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def EditMessage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.MessageService/EditMessage',
+            kvraft_dot_v1_dot_message__pb2.EditMessageRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.EditMessageResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteMessage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.MessageService/DeleteMessage',
+            kvraft_dot_v1_dot_message__pb2.DeleteMessageRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.DeleteMessageResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -114,7 +114,14 @@ class ReadResult(_message.Message):
     def __init__(self, kv: _Optional[_Union[_kv_pb2.KeyValue, _Mapping]] = ..., omitted: _Optional[bool] = ...) -> None: ...
 
 class PipelineError(_message.Message):
-    __slots__ = ("code", "reason", "message", "maybe_applied", "retry_after_ms", "field", "refused_positions")
+    __slots__ = ("code", "reason", "message", "maybe_applied", "retry_after_ms", "field", "refused_positions", "metadata")
+    class MetadataEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     CODE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +129,7 @@ class PipelineError(_message.Message):
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     FIELD_FIELD_NUMBER: _ClassVar[int]
     REFUSED_POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
     code: int
     reason: str
     message: str
@@ -129,7 +137,8 @@ class PipelineError(_message.Message):
     retry_after_ms: int
     field: str
     refused_positions: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, code: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ..., field: _Optional[str] = ..., refused_positions: _Optional[_Iterable[int]] = ...) -> None: ...
+    metadata: _containers.ScalarMap[str, str]
+    def __init__(self, code: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ..., field: _Optional[str] = ..., refused_positions: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class BatchCallRequest(_message.Message):
     __slots__ = ("calls",)

@@ -236,6 +236,15 @@ const SeqNotGiven Reason = "SEQ_NOT_GIVEN"
 // TimeNotAhead: by the cluster's clock, the message has already expired or a timestamp is more than 366 days ahead.
 const TimeNotAhead Reason = "TIME_NOT_AHEAD"
 
+// MessageNotFound: the sender has no such message in this conversation.
+const MessageNotFound Reason = "MESSAGE_NOT_FOUND"
+
+// DeviceListStale: the payloads do not match the devices of the recipient and the sender.
+const DeviceListStale Reason = "DEVICE_LIST_STALE"
+
+// ConversationNotFound: the user has no history in this conversation.
+const ConversationNotFound Reason = "CONVERSATION_NOT_FOUND"
+
 // ConnectFailed: the node could not be reached.
 const ConnectFailed Reason = "CONNECT_FAILED"
 

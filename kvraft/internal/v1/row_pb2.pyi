@@ -1,5 +1,7 @@
 from kvraft.v1 import prekey_pb2 as _prekey_pb2
+from kvraft.v1 import push_pb2 as _push_pb2
 from kvraft.v1 import session_pb2 as _session_pb2
+from kvraft.v1 import settings_pb2 as _settings_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -36,7 +38,7 @@ class RevocationRow(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ...) -> None: ...
 
 class UserRow(_message.Message):
-    __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups")
+    __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups", "settings")
     DEVICES_FIELD_NUMBER: _ClassVar[int]
     DEVICE_SET_REVISION_FIELD_NUMBER: _ClassVar[int]
     REVOKE_TIME_MS_FIELD_NUMBER: _ClassVar[int]
@@ -46,6 +48,7 @@ class UserRow(_message.Message):
     CONTACTS_FLOOR_REVISION_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
     devices: _containers.RepeatedCompositeFieldContainer[_session_pb2.Device]
     device_set_revision: int
     revoke_time_ms: int
@@ -55,7 +58,28 @@ class UserRow(_message.Message):
     contacts_floor_revision: int
     blocked: int
     groups: int
-    def __init__(self, devices: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time_ms: _Optional[int] = ..., last_seen_day_ms: _Optional[int] = ..., contacts: _Optional[int] = ..., deleted_contacts: _Optional[int] = ..., contacts_floor_revision: _Optional[int] = ..., blocked: _Optional[int] = ..., groups: _Optional[int] = ...) -> None: ...
+    settings: _settings_pb2.UserSettings
+    def __init__(self, devices: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time_ms: _Optional[int] = ..., last_seen_day_ms: _Optional[int] = ..., contacts: _Optional[int] = ..., deleted_contacts: _Optional[int] = ..., contacts_floor_revision: _Optional[int] = ..., blocked: _Optional[int] = ..., groups: _Optional[int] = ..., settings: _Optional[_Union[_settings_pb2.UserSettings, _Mapping]] = ...) -> None: ...
+
+class PushRow(_message.Message):
+    __slots__ = ("token", "create_ms", "ready_ms", "return_ms", "lease_revision", "leased_seq", "notified_seq", "attempts")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    CREATE_MS_FIELD_NUMBER: _ClassVar[int]
+    READY_MS_FIELD_NUMBER: _ClassVar[int]
+    RETURN_MS_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    LEASED_SEQ_FIELD_NUMBER: _ClassVar[int]
+    NOTIFIED_SEQ_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    token: _push_pb2.PushToken
+    create_ms: int
+    ready_ms: int
+    return_ms: int
+    lease_revision: int
+    leased_seq: int
+    notified_seq: int
+    attempts: int
+    def __init__(self, token: _Optional[_Union[_push_pb2.PushToken, _Mapping]] = ..., create_ms: _Optional[int] = ..., ready_ms: _Optional[int] = ..., return_ms: _Optional[int] = ..., lease_revision: _Optional[int] = ..., leased_seq: _Optional[int] = ..., notified_seq: _Optional[int] = ..., attempts: _Optional[int] = ...) -> None: ...
 
 class PrekeysRow(_message.Message):
     __slots__ = ("identity_key", "signed_prekey")

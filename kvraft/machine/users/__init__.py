@@ -19,7 +19,7 @@ Modules:
     contacts, blocks                commands and reads for contact and block lists
     groups, group_commands          commands and reads for groups
     prekeys                         public keys for end-to-end encryption
-    letters                         cross-owner effects
+    letters, lookups                cross-owner effects and reads
     sends, bodies, sent             enqueueing, message bodies and deduplication records
     queues, open_queue, queue_rows  reading, modifying and encoding a queue
     sequences                       the first sequence number of a new queue
@@ -27,8 +27,18 @@ Modules:
     acknowledgements, receipts      acknowledgements by devices, and receipts for senders
     dead_letters, purges            dead letters and queue purges
     due, due_index                  queue deadlines and their index
+    device_payloads                 a payload for each device
+    edits, edit_letters, queued_copies   editing and deleting messages for everyone
+    events, membership_events       events that report changes to a conversation
+    history_rows, history           the layout of conversation history, and appending to it
+    conversations, read_markers     reading history, unread counts and read receipts
+    retention                       deletion of history by age and count
+    settings                        a user's settings
+    push_feed, push_tokens, push_leases   offline devices to notify, their tokens, and workers' leases
+    timers                          deadlines of history and of the push feed
     erasure, audit                  user erasure and the audit log
     auth                            RBAC data
     revocations                     revoked JWTs, recorded until they expire
-    check, queue_check, laws        invariant checks
+    check, laws                     invariant checks
+    queue_check, history_check, push_check   their parts
 """

@@ -28,6 +28,11 @@ def scope(state: StateReader, user_id: str, blocked: int, other: str) -> contact
     return None if row is None else contact_pb2.BlockedUser.FromString(row).scope
 
 
+def is_between(state: StateReader, one: str, other: str) -> bool:
+    """Returns whether either user has blocked the other, in any scope."""
+    return any(state.get(keys.blocked_key(*pair)) is not None for pair in ((one, other), (other, one)))
+
+
 def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_pb2.BlockedUser]:
     """Yields whom a user has blocked, by id, from the first id after `after` on."""
     start, end = keys.of_user_range(user_id, b"b")

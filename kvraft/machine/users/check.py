@@ -21,7 +21,18 @@ from google.protobuf.message import DecodeError
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import audit, contacts, keys, sent
+from kvraft.machine.users import (
+    audit,
+    contacts,
+    history_check,
+    history_rows,
+    keys,
+    push_check,
+    push_feed,
+    sent,
+    timers,
+)
+from kvraft.machine.users.history_check import HistoryCheck
 from kvraft.machine.users.laws import (
     COUNTER_LAW,
     DANGLING_REFERENCE,
@@ -43,6 +54,11 @@ from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2
 
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
+_DEADLINES: dict[bytes, Callable[[bytes], int]] = {
+    history_rows.TIMER: history_check.deadline,
+    push_feed.TIMER: push_check.deadline,
+}
+"""By kind of timer: reads the deadline in a row."""
 
 
 class StateCheck:
@@ -76,13 +92,15 @@ class StateCheck:
         yield from self._sent()
         yield from self._due()
         yield from self._due_slots()
+        yield from self._timers()
+        yield from push_check.check_ready(self)
         yield from self._audit()
         self.progress = 1.0
 
     def _owned(self) -> Iterator[None]:
         """Checks slot by slot: users and groups, one after the other, then the bodies that queues of one user
         share, to which only users of the slot refer, and the sessions of leases."""
-        owner: _User | _Group | None = None
+        owner: _User | _Group | HistoryCheck | None = None
         prefix = b"\xff"
         for row_key, row in self._state.scan(*keys.OWNED):
             yield
@@ -99,8 +117,7 @@ class StateCheck:
                 prefix = keys.owner_prefix(row_key)
                 # The last tenth is for what follows.
                 self.progress = 0.9 * keys.slot_of_row(row_key) / keys.SLOTS
-                name = keys.owner_of_row(row_key)
-                owner = _User(self, name) if kind is keys.RowKind.USER else _Group(self, name)
+                owner = self._owner_check(kind, prefix)
             assert owner is not None
             try:
                 owner.row(row_key[len(prefix) :], row)
@@ -108,6 +125,12 @@ class StateCheck:
                 self.found(UNREADABLE_ROW, owner.subject, f"row {row_key.hex()}: {error}")
         if owner is not None:
             owner.finish()
+
+    def _owner_check(self, kind: keys.RowKind, prefix: bytes) -> _User | _Group | HistoryCheck:
+        name = keys.owner_of_row(prefix)
+        if kind is keys.RowKind.GROUP_HISTORY:
+            return HistoryCheck(self, prefix, f"history of group {name}")
+        return _User(self, name) if kind is keys.RowKind.USER else _Group(self, name)
 
     def _shared_bodies(self) -> Iterator[None]:
         """Yields the bodies that queues of several users share; then all references are known."""
@@ -211,6 +234,16 @@ class StateCheck:
                     MISPLACED_INDEX, f"slot {slot}", f"is indexed at {due_ms}, which is not its deadline"
                 )
 
+    def _timers(self) -> Iterator[None]:
+        for timer, _ in self._state.scan(*timers.ALL):
+            yield
+            due_ms, kind, row_key = timers.parts(timer)
+            row = self._state.get(row_key)
+            if row is None or (kind in _DEADLINES and read_row(_DEADLINES[kind], row) != due_ms):
+                self.found(
+                    MISPLACED_INDEX, "timers", f"row {row_key.hex()} does not have the deadline {due_ms}"
+                )
+
     def _audit(self) -> Iterator[None]:
         for row_key, row in self._state.scan(*keys.AUDIT):
             yield
@@ -256,6 +289,7 @@ class _User:
         self._counts = Counter[str]()
         self._prekeys_counted: dict[str, int] = {}
         self._queue: QueueCheck | None = None
+        self._history = HistoryCheck(check, keys.user_key(user_id), self.subject)
 
     def row(self, rest: bytes, row: bytes) -> None:
         """Checks a row, whose key goes on with `rest`."""
@@ -278,12 +312,17 @@ class _User:
                 self._prekeys(name, row)
             case b"q":
                 self._of_queue(name, row)
+            case b"a" | b"h" | b"t":
+                self._history.row(rest, row)
+            case b"n":
+                push_check.check_token(self._check, self._user_id, name.decode(), row)
             case _:
                 self._check.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:
         if self._queue is not None:
             self._queue.finish()
+        self._history.finish()
         if self._user is None:
             return
         user = self._user

@@ -31,6 +31,11 @@ def stored(space: UserSpace, request: message_pb2.SendMessageRequest) -> str:
     return key
 
 
+def internal(purpose: str, *ids: str) -> str:
+    """Returns a key for messages that the state machine queues by itself. An end user cannot give it."""
+    return purpose + ":" + blake2b("\0".join(ids).encode(), digest_size=16).hexdigest()
+
+
 def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> Iterator[tuple[int, bytes]]:
     """Yields the sequence number and row of each message in the queue that `entry` replaces."""
     key = entry.collapse_key

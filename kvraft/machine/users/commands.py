@@ -19,12 +19,17 @@ from kvraft.machine.users import (  # noqa: F401 - the functions in them say wha
     contacts,
     dead_letters,
     devices,
+    edits,
     erasure,
     group_commands,
     prekeys,
     purges,
+    push_leases,
+    push_tokens,
+    read_markers,
     sends,
     sessions,
+    settings,
 )
 from kvraft.machine.users.functions import FUNCTIONS, PLAIN_WORK, WORK, Steps
 from kvraft.machine.users.space import UserSpace

@@ -7,7 +7,7 @@ from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
-from kvraft.machine.users import keys, prekeys, queues, revocations, sessions
+from kvraft.machine.users import keys, prekeys, push_tokens, queues, revocations, sessions
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, UserSpace
@@ -48,6 +48,7 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     if len(found[0].devices) == 1:
         return Failed(Reason.LAST_DEVICE)
     yield queues.work_of(queues.find(space.state, user_id, device_id))
+    push_tokens.remove(space, user_id, device_id)
     sessions.end(space, user_id, device_id, SessionEnd.REMOVED)
     purged = yield from queues.remove(space, user_id, device_id)
     prekeys.remove(space, user_id, device_id)

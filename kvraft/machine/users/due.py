@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from kvraft.machine import work
-from kvraft.machine.users import due_index, keys, queues, revocations, sent
+from kvraft.machine.users import due_index, keys, queues, revocations, sent, timers
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.space import UserSpace
@@ -33,7 +33,10 @@ def exists(state: StateReader, clock_ms: int) -> bool:
     """Returns whether there is anything to do."""
     first = next(due_index.until(state, clock_ms), None)
     return (
-        first is not None or sent.has_forgettable(state, clock_ms) or revocations.has_expired(state, clock_ms)
+        first is not None
+        or sent.has_forgettable(state, clock_ms)
+        or revocations.has_expired(state, clock_ms)
+        or timers.has_due(state, clock_ms)
     )
 
 
@@ -53,6 +56,7 @@ def do(space: UserSpace) -> Iterator[int]:
         yield _SCAN_WORK
     sent.forget(space, SENT_AT_ONCE_MAX)
     revocations.sweep(space)
+    yield from timers.fire(space)
 
 
 def _do(space: UserSpace, queue: OpenQueue, budget: int) -> int:

@@ -4,22 +4,38 @@ It costs every node the time to delete the rows, some microseconds each (docs/gu
 command, because a user who is half there could be written to, from another device or by those who send; of
 very many rows it goes in steps, and nobody sees any of it before it is over.
 
-Others keep what is theirs: messages the user has sent that are queued for them, contacts and blocks that name
-the user.
+Others keep what is theirs: messages the user has sent that are queued for them or in their history or a
+group's, and contacts and blocks that name the user.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine import work
 from kvraft.machine.results import Failed
-from kvraft.machine.users import audit, groups, keys, letters, queues, revocations, sessions
+from kvraft.machine.users import (
+    audit,
+    groups,
+    history_rows,
+    keys,
+    letters,
+    lookups,
+    membership_events,
+    push_tokens,
+    queues,
+    retention,
+    revocations,
+    sessions,
+)
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import ROW_WORK, SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import admin_pb2, user_data_pb2
+from kvraft.v1 import admin_pb2, message_pb2, user_data_pb2
 
 _FEW_ROWS = 100
 """What every user has, and devices with their sessions."""
@@ -41,11 +57,13 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         if removed_rows % 100 == 0:
             yield 0
     for device in found[0].devices:
+        push_tokens.remove(space, user_id, device.device_id)
         sessions.end(space, user_id, device.device_id, SessionEnd.REMOVED)
         yield from queues.remove(space, user_id, device.device_id)
     for group_id in list(groups.of_user(space.state, user_id)):
-        letters.erased(space, user_id, group_id)
+        yield from _leave(space, user_id, group_id)
         yield 0
+    yield from retention.cancel_timers(space, user_id)
     # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.
     queues_start, queues_end = keys.of_user_range(user_id, b"q")
     for left in ((start, queues_start), (queues_end, end)):
@@ -59,8 +77,19 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     return admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
 
 
+def _leave(space: UserSpace, user_id: str, group_id: str) -> Iterator[int]:
+    new_owner_id = letters.erased(space, user_id, group_id)
+    if (group := lookups.group(space.state, group_id)) is not None:
+        change = membership_events.Change(
+            change=message_pb2.MEMBERSHIP_CHANGE_LEFT, user_ids=[user_id], new_owner_id=new_owner_id
+        )
+        yield from membership_events.announce(space, group, "", change)
+
+
 def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
     """Returns how much work the erasure is at most; a group may have to be looked through for an owner."""
+    if next(state.scan(*keys.of_user_range(user_id, history_rows.THREAD)), None) is not None:
+        return work.ENDLESS  # the size of a history is not recorded
     rows = 3 * (user.contacts + user.deleted_contacts + user.blocked)
     of_queues = sum(queues.work_of(queues.find(state, user_id, device.device_id)) for device in user.devices)
     return ROW_WORK * (rows + _FEW_ROWS) + of_queues + user.groups * MEMBERS_MAX

@@ -12,34 +12,35 @@ from collections.abc import Iterable
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
-from kvraft.machine.users import groups, letters
-from kvraft.machine.users.functions import does
+from kvraft.machine.users import groups, history_rows, letters, membership_events, retention, settings
+from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.groups import ADMIN, MEMBER, OWNER
+from kvraft.machine.users.membership_events import Change, announce
 from kvraft.machine.users.space import UserSpace
-from kvraft.v1 import group_pb2
+from kvraft.v1 import group_pb2, message_pb2
 
 # --- groups ---------------------------------------------------------------------------------------
 
 
 @does("create_group", work=MEMBERS_MAX)
-def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> group_pb2.CreateGroupResponse | Failed:
+def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> Steps:
     """Creates a group with its first members."""
     group_id = request.group.group_id
     if groups.find(space.state, group_id) is not None:
         return Failed(Reason.GROUP_EXISTS)
+    group = group_pb2.Group(group_id=group_id)
+    settings.copy_fields(request.group, group, (*groups.FIELDS, *groups.OPTIONS))
+    yield membership_events.work_ahead(group, 1 + len(request.member_ids))
     joined = letters.joined(space, group_id, (request.owner_id, *request.member_ids), request.owner_id)
     if isinstance(joined, Failed):
         return joined
     _add(space, group_id, (request.owner_id,), OWNER)
     _add(space, group_id, joined[1:], MEMBER)
-    group = group_pb2.Group(
-        group_id=group_id,
-        title=request.group.title,
-        data=request.group.data,
-        member_count=len(joined),
-    )
+    group.member_count = len(joined)
     group.create_time.FromMilliseconds(space.clock_ms)
     groups.put(space, group)
+    change = Change(change=message_pb2.MEMBERSHIP_CHANGE_CREATED, user_ids=joined)
+    yield from announce(space, group, request.owner_id, change)
     return group_pb2.CreateGroupResponse(group=group)
 
 
@@ -51,14 +52,15 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> group_pb2
         return group
     if request.etag and request.etag != group.etag:
         return Failed(Reason.ETAG_MISMATCH)
-    for path in request.update_mask.paths or groups.FIELDS:
-        setattr(group, path, getattr(request.group, path))
+    settings.copy_fields(request.group, group, request.update_mask.paths or groups.FIELDS)
+    if "history_retention" in request.update_mask.paths:
+        retention.recheck(space, history_rows.group_log(group.group_id))
     groups.put(space, group)
     return group_pb2.UpdateGroupResponse(group=group)
 
 
 @does("delete_group", work=MEMBERS_MAX)
-def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> group_pb2.DeleteGroupResponse | Failed:
+def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
     """Deletes a group, if it exists, with everybody's membership."""
     if groups.find(space.state, request.group_id) is None:
         return group_pb2.DeleteGroupResponse(deleted=False)
@@ -67,8 +69,12 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> group_pb2
         return group
     if request.etag and request.etag != group.etag:
         return Failed(Reason.ETAG_MISMATCH)
-    _remove(space, request.group_id, list(groups.members(space.state, request.group_id)))
+    yield membership_events.work_ahead(group)
+    members = list(groups.members(space.state, request.group_id))
+    _remove(space, request.group_id, members)
     groups.delete(space, request.group_id)
+    change = Change(change=message_pb2.MEMBERSHIP_CHANGE_DELETED)
+    yield from announce(space, group, request.actor_id, change, [each.user_id for each in members])
     return group_pb2.DeleteGroupResponse(deleted=True)
 
 
@@ -76,9 +82,7 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> group_pb2
 
 
 @does("add_group_members", work=MEMBERS_MAX)
-def add_members(
-    space: UserSpace, request: group_pb2.AddGroupMembersRequest
-) -> group_pb2.AddGroupMembersResponse | Failed:
+def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> Steps:
     """Adds those who are no members yet, all of them or none."""
     group = _permitted(space, request.group_id, request.actor_id, ADMIN)
     if isinstance(group, Failed):
@@ -86,6 +90,7 @@ def add_members(
     new = [each for each in request.user_ids if groups.member(space.state, request.group_id, each) is None]
     if group.member_count + len(new) > MEMBERS_MAX:
         return Failed(Reason.GROUP_FULL)
+    yield membership_events.work_ahead(group, len(new))
     joined = letters.joined(space, request.group_id, new, request.actor_id)
     if isinstance(joined, Failed):
         return joined
@@ -93,13 +98,13 @@ def add_members(
         _add(space, request.group_id, joined, MEMBER)
         group.member_count += len(joined)
         groups.put(space, group)
+        change = Change(change=message_pb2.MEMBERSHIP_CHANGE_ADDED, user_ids=joined)
+        yield from announce(space, group, request.actor_id, change)
     return group_pb2.AddGroupMembersResponse(added=len(joined), group=group)
 
 
 @does("remove_group_members", work=MEMBERS_MAX)
-def remove_members(
-    space: UserSpace, request: group_pb2.RemoveGroupMembersRequest
-) -> group_pb2.RemoveGroupMembersResponse | Failed:
+def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersRequest) -> Steps:
     """Removes those who are members, all of them or none."""
     group_id = request.group_id
     leaving = [
@@ -121,19 +126,21 @@ def remove_members(
         space.state, group_id, without={each.user_id for each in leaving}
     ):
         return Failed(Reason.LAST_OWNER)
+    yield membership_events.work_ahead(group)
     _remove(space, group_id, leaving)
     if everybody:
         groups.delete(space, group_id)
     else:
         group.member_count -= len(leaving)
         groups.put(space, group)
+    departed = [each.user_id for each in leaving]
+    kind = message_pb2.MEMBERSHIP_CHANGE_LEFT if leaves else message_pb2.MEMBERSHIP_CHANGE_REMOVED
+    yield from announce(space, group, request.actor_id, Change(change=kind, user_ids=departed), departed)
     return group_pb2.RemoveGroupMembersResponse(removed=len(leaving))
 
 
 @does("set_group_member_role")
-def set_member_role(
-    space: UserSpace, request: group_pb2.SetGroupMemberRoleRequest
-) -> group_pb2.SetGroupMemberRoleResponse | Failed:
+def set_member_role(space: UserSpace, request: group_pb2.SetGroupMemberRoleRequest) -> Steps:
     """Gives a member another role."""
     group_id = request.group_id
     group = _permitted(space, group_id, request.actor_id, OWNER)
@@ -146,9 +153,14 @@ def set_member_role(
     if member.role != role:
         if member.role == OWNER and not groups.has_owner(space.state, group_id, without={member.user_id}):
             return Failed(Reason.LAST_OWNER)
+        yield membership_events.work_ahead(group)
         member.role = role
         groups.put_member(space, group_id, member)
         groups.put(space, group)
+        change = Change(
+            change=message_pb2.MEMBERSHIP_CHANGE_ROLE_CHANGED, user_ids=[member.user_id], role=role
+        )
+        yield from announce(space, group, request.actor_id, change)
     return group_pb2.SetGroupMemberRoleResponse()
 
 

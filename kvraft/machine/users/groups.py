@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Set
 
-from kvraft.machine.users import keys
+from kvraft.machine.users import history_rows, keys, retention
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2
 
 FIELDS = ("title", "data")
-"""What an update may set."""
+"""What an update without a mask sets."""
+OPTIONS = ("membership_events", "history_retention")
+"""What an update sets only if its mask names it."""
 
 MEMBER, ADMIN, OWNER = (
     group_pb2.GROUP_ROLE_MEMBER,
@@ -71,8 +73,9 @@ def put(space: UserSpace, group: group_pb2.Group) -> None:
 
 
 def delete(space: UserSpace, group_id: str) -> None:
-    """Deletes a group without members."""
+    """Deletes a group without members. Its history is hidden at once, and deleted by its timer."""
     _delete(space, keys.group_key(group_id))
+    retention.recheck(space, history_rows.group_log(group_id), clear=True)
 
 
 def put_member(space: UserSpace, group_id: str, changed: group_pb2.GroupMember) -> None:
@@ -84,6 +87,9 @@ def put_member(space: UserSpace, group_id: str, changed: group_pb2.GroupMember) 
 def delete_member(space: UserSpace, group_id: str, user_id: str) -> None:
     """Deletes a member, who is there."""
     _delete(space, keys.member_key(group_id, user_id))
+    marker = history_rows.group_log(group_id).marker(user_id)
+    if space.get(marker) is not None:
+        _delete(space, marker)
 
 
 def _delete(space: UserSpace, row_key: bytes) -> None:

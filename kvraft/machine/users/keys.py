@@ -41,6 +41,7 @@
 
     02 04 <lease> <user> 00 <device>            what happens to sessions, by lease: in the history alone
 
+`history_rows`, `push_feed` and `timers` define further tags of a user, the kind 07 and the spaces 0d and 0e.
 Ids are UTF-8 without control characters, so a zero byte ends them and their order is that of the rows.
 
 Everything that belongs to the owners of a slot lies in ranges of that slot, and nothing of one owner lies
@@ -99,6 +100,7 @@ class RowKind(IntEnum):
     GROUP = _GROUP[0]
     BODY = _BODY[0]
     LEASE_SESSION = _LEASE_SESSION[0]
+    GROUP_HISTORY = 7
 
 
 OWNED = (_OWNED, _SENT)
@@ -190,7 +192,7 @@ def session_key(user_id: str, device_id: str) -> bytes:
 
 
 def of_user_range(user_id: str, tag: bytes) -> tuple[bytes, bytes]:
-    """Returns the rows of a user with this tag: b, c, d, g, p, q or s."""
+    """Returns the rows of a user with this tag."""
     prefix = user_key(user_id) + tag
     return prefix, prefix_end(prefix)
 

@@ -1,6 +1,7 @@
 cimport cython
 
 from kvraft.machine.plain cimport Outgoing
+from kvraft.machine.users cimport history
 from kvraft.machine.users.open_queue cimport OpenQueue, give_life
 from kvraft.machine.users.queue_rows cimport EntryRow
 from kvraft.machine.users.queues cimport size_of
@@ -17,3 +18,5 @@ cpdef EntryRow new_entry(UserSpace space, Outgoing message, queue_count, tuple t
 
 @cython.locals(queue=OpenQueue)
 cpdef list enqueue(EntryRow entry, list into, due_ms=*)
+
+cpdef keep_for_sender(UserSpace space, Outgoing message)

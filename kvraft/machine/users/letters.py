@@ -2,7 +2,8 @@
 
 By itself a command touches only the rows of its owner, whom its request names (`kvraft.api.operations`). What
 it has for others goes through here: messages to the members of a group, receipts to senders, word to users
-that they are in a group or no longer, and word to the groups of a user who is erased.
+that they are in a group or no longer, word to the groups of a user who is erased, a sender's copies, and
+updates to the history of other participants. `events` and `edit_letters` hold further letters.
 
 All of them lie in the same state, so a letter is delivered at once, as a part of the command, whose answer
 can tell what became of it. If an owner lay in another Raft group, this is where a letter to it would leave.
@@ -12,14 +13,14 @@ can tell what became of it. If an owner lay in another Raft group, this is where
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator, Sequence
 
 from kvraft.api.limits import GROUPS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users import blocks, bodies, groups, keys
+from kvraft.machine.users import blocks, bodies, collapse_keys, groups, history, history_rows, keys
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.queues import size_of
@@ -127,6 +128,46 @@ def enqueue(entry: EntryRow, into: list[OpenQueue], due_ms: int = 0) -> list[int
     return seqs
 
 
+def copy_to_sender(
+    space: UserSpace, message: Outgoing, device_id: str, times: tuple[int, int], collapse_key: str
+) -> None:
+    """Queues a copy of a direct message for another device of its sender, if the queue has room."""
+    queue = OpenQueue(space, message.sender_id, device_id)
+    if queue.has_room(size_of(message)):
+        # The same key to different recipients must not collapse in this queue.
+        own_key = collapse_key and collapse_keys.internal("copy", message.user_id, collapse_key)
+        entry = new_entry(space, message, 1, times, own_key)
+        entry.request_receipt = False
+        enqueue(entry, [queue], times[0])
+
+
+# --- history --------------------------------------------------------------------------------------
+
+
+def keep_for_sender(space: UserSpace, message: Outgoing) -> None:
+    """Appends a direct message to its sender's side of the conversation."""
+    history.add_direct(space, message.sender_id, message.user_id, message.encoded, True)
+
+
+def keep_in_group(  # noqa: PLR0917 - all but the last are required
+    space: UserSpace, group_id: str, user_ids: Sequence[str], kind: int, message: bytes, sender_id: str = ""
+) -> Iterator[int]:
+    """Appends an entry to a group's log and shows it to these users, in steps (`functions.Steps`)."""
+    log = history.add_to_group(space, group_id, kind, message)
+    for first in range(0, len(user_ids), BATCH_SIZE):
+        for user_id in user_ids[first : first + BATCH_SIZE]:
+            history.show(space, user_id, group_id, log, user_id == sender_id)
+        yield 0
+
+
+def share_marker(space: UserSpace, user_id: str, peer_id: str, group_id: str, revision: int) -> None:
+    """Stores a user's read marker with the log of a group, or of their peer if it exists."""
+    log = history_rows.group_log(group_id) if group_id else history_rows.direct(peer_id, user_id)
+    if space.get(log.thread()) is not None:
+        row_key = log.marker(user_id)
+        space.put(row_key, revision.to_bytes(8), space.get(row_key))
+
+
 # --- memberships ----------------------------------------------------------------------------------
 
 
@@ -166,9 +207,9 @@ def left(space: UserSpace, group_id: str, member: group_pb2.GroupMember) -> None
     space.delete(keys.user_group_key(member.user_id, group_id), _JOINED.pack(member.join_revision))
 
 
-def erased(space: UserSpace, user_id: str, group_id: str) -> None:
+def erased(space: UserSpace, user_id: str, group_id: str) -> str:
     """Tells a group that a member is erased. If it has no owner then, it gets one: who joined first of its
-    admins, or of its members if it has none."""
+    admins, or of its members if it has none. Returns the ID of the new owner, or an empty string."""
     group, gone = groups.find(space.state, group_id), groups.member(space.state, group_id, user_id)
     assert group is not None, f"user {user_id!r} is in group {group_id!r}, which does not exist"
     assert gone is not None, f"user {user_id!r} is not in group {group_id!r}"
@@ -176,7 +217,8 @@ def erased(space: UserSpace, user_id: str, group_id: str) -> None:
     group.member_count -= 1
     if not group.member_count:
         groups.delete(space, group_id)
-        return
+        return ""
+    new_owner_id = ""
     if gone.role == groups.OWNER:
         space.looked_at += group.member_count
         if not groups.has_owner(space.state, group_id):
@@ -186,4 +228,6 @@ def erased(space: UserSpace, user_id: str, group_id: str) -> None:
             )
             successor.role = groups.OWNER
             groups.put_member(space, group_id, successor)
+            new_owner_id = successor.user_id
     groups.put(space, group)
+    return new_owner_id

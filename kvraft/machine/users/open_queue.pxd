@@ -12,7 +12,7 @@ cdef class OpenQueue:
     cdef public QueueRow row
     cdef UserSpace _space
     cdef object _previous
-    cdef bint _took
+    cdef bint _appended, _took
 
     cpdef bint has_room(self, size_bytes) except -1
     cpdef append(self, EntryRow entry, bytes encoded)
@@ -23,3 +23,4 @@ cdef class OpenQueue:
     cpdef taken_through(self, seq)
     cpdef settle(self)
     cpdef close(self)
+    cdef _update_push_entry(self)

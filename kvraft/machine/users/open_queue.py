@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 
-from kvraft.machine.users import bodies, collapse_keys, due_index, keys, queues, sequences
+from kvraft.machine.users import bodies, collapse_keys, due_index, keys, push_feed, queues, sequences
 from kvraft.machine.users.queue_rows import EntryRow, decode_entry, decode_queue
 from kvraft.machine.users.space import UserSpace
 
@@ -33,7 +33,7 @@ def give_life(entry: EntryRow, clock_ms: int) -> None:
 class OpenQueue:
     """The queue of a device."""
 
-    __slots__ = ("_previous", "_space", "_took", "device_id", "key", "row", "user_id")
+    __slots__ = ("_appended", "_previous", "_space", "_took", "device_id", "key", "row", "user_id")
 
     def __init__(self, space: UserSpace, user_id: str, device_id: str) -> None:
         self._space = space
@@ -48,6 +48,7 @@ class OpenQueue:
         )
         self._took = False
         """Whether the first message may be another than `ack_floor` says."""
+        self._appended = False
 
     def has_room(self, size_bytes: int) -> bool:
         """Returns whether the quota lets a message of this size in."""
@@ -71,6 +72,7 @@ class OpenQueue:
         row.next_seq = seq + 1
         row.live += 1
         row.live_bytes += entry.size_bytes
+        self._appended = True
         self._look_at(entry.expire_ms)
         return seq
 
@@ -165,5 +167,16 @@ class OpenQueue:
             row.next_seq - 1 - row.skipped
             == row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged
         ), f"the numbers of a queue do not add up: {row}"
+        if row.push:
+            self._update_push_entry()
         self._space.put(self.key, row.encode(), self._previous)
         self._space.touched.queues[self.user_id, self.device_id] = None
+
+    def _update_push_entry(self) -> None:
+        row = self.row
+        if row.push == push_feed.IDLE and self._appended and row.live:
+            push_feed.add_entry(self._space, self.user_id, self.device_id)
+            row.push = push_feed.PENDING
+        elif row.push == push_feed.PENDING and not row.live:
+            push_feed.remove_entry(self._space, self.user_id, self.device_id)
+            row.push = push_feed.IDLE

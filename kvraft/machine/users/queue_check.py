@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections import Counter
 
-from kvraft.machine.users import keys, queues
+from kvraft.machine.users import keys, push_feed, queues
 from kvraft.machine.users.laws import COUNTER_LAW, MISPLACED_INDEX, UNREADABLE_ROW, Report, queue_subject
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 
@@ -70,6 +70,8 @@ class QueueCheck:
             and self._check.state.get(keys.due_key(row.due_ms, self._user_id, self.device_id)) is None
         ):
             self._misplaced(f"the deadline {row.due_ms} is missing from the deadline index")
+        if row.push and self._check.state.get(push_feed.token_key(self._user_id, self.device_id)) is None:
+            self._misplaced("the queue records a push token, but the device has none")
         if self._due_ms is not None and not 0 < row.due_ms <= self._due_ms:
             self._misplaced(f"the next deadline is {self._due_ms}, but the queue records {row.due_ms}")
 

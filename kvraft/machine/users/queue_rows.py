@@ -10,7 +10,7 @@ import struct
 from dataclasses import dataclass
 
 # The fields in their order. Little-endian, and those that are mostly 0 last: zeros at the end are left out.
-_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQ")
+_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQQ")
 _QUEUE_BYTES = _QUEUE.size
 _BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
 """The first six fields. Sending and acknowledging leave the others at 0."""
@@ -53,6 +53,8 @@ class QueueRow:
     skipped_after_seq: int = 0
     skipped_through_seq: int = 0
     """The most recent range that was left out."""
+    push: int = 0
+    """The device's state in the push feed (`push_feed`); 0 without a push token."""
 
     def skip_through(self, seq: int) -> None:
         """Makes the next sequence number greater than `seq`."""
@@ -83,7 +85,7 @@ class QueueRow:
                 or self.suspect_seq
                 or self.attempts
             )
-            or (self.skipped or self.skipped_after_seq or self.skipped_through_seq)
+            or (self.skipped or self.skipped_after_seq or self.skipped_through_seq or self.push)
         ):
             row = _BUSY_QUEUE.pack(
                 self.next_seq, self.due_ms, self.live, self.live_bytes, self.ack_floor, self.acked
@@ -109,6 +111,7 @@ class QueueRow:
             self.skipped,
             self.skipped_after_seq,
             self.skipped_through_seq,
+            self.push,
         ).rstrip(b"\0")
 
 

@@ -13,8 +13,17 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
-from kvraft.machine.users import collapse_keys, letters, queues
+from kvraft.machine.users import (
+    collapse_keys,
+    device_payloads,
+    history,
+    history_rows,
+    letters,
+    lookups,
+    queues,
+)
 from kvraft.machine.users.functions import Steps, does
+from kvraft.machine.users.open_queue import OpenQueue
 from kvraft.machine.users.sent import Memory
 from kvraft.machine.users.space import UserSpace
 from kvraft.machine.work import QUEUE_WORK
@@ -35,7 +44,9 @@ _Times = tuple[int, int]
 def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed | Steps:
     """Queues a message, or answers what it was answered before."""
     message = outgoing(request.message)
-    memory = Memory(space, message)
+    message.keep_history, message.copy_to_sender = request.keep_history, request.copy_to_sender
+    payloads = request.device_payloads
+    memory = Memory(space, device_payloads.combined(message, payloads) if payloads else message)
     known = memory.answer()
     if known is not None:
         return known
@@ -45,6 +56,11 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     collapse_key = request.collapse_key and collapse_keys.stored(space, request)
     if message.group_id:
         return _send_to_group(space, message, memory, times, collapse_key)
+    if payloads:
+        result = _send_to_devices(space, message, device_payloads.by_device(payloads), times, collapse_key)
+        if isinstance(result, SendResult):
+            memory.remember(result)
+        return result
     return _send_to_user(space, message, memory, times, collapse_key)
 
 
@@ -77,8 +93,58 @@ def _send_to_user(
             result.add_device(queue.device_id, seqs[position])
     for queue in full:
         result.add_device(queue.device_id, None)
+    if message.copy_to_sender and message.sender_id != message.user_id:
+        for _, device_id in lookups.devices_of(space.state, message.sender_id, message.sender_device_id):
+            letters.copy_to_sender(space, message, device_id, times, collapse_key)
+    if message.keep_history:
+        _keep(space, message, blocking > 0)
     memory.remember(result)
     return result
+
+
+def _send_to_devices(
+    space: UserSpace,
+    message: Outgoing,
+    payloads: dict[lookups.Device, bytes],
+    times: _Times,
+    collapse_key: str,
+) -> SendResult | Failed:
+    """Like `_send_to_user`, with a payload for each device."""
+    to = lookups.participants(space.state, message)
+    if isinstance(to, Failed):
+        return to
+    user_id, device_ids, is_blocking = to[0]
+    stale = device_payloads.mismatch(
+        space.state, payloads, user_id, message.sender_id, message.sender_device_id
+    )
+    if stale is not None:
+        return stale
+    copies = {device: device_payloads.with_payload(message, payload) for device, payload in payloads.items()}
+    opened = [OpenQueue(space, user_id, device_id) for device_id in device_ids]
+    accepting = [each for each in opened if each.has_room(queues.size_of(copies[user_id, each.device_id]))]
+    if not accepting:
+        return Failed(Reason.QUEUE_FULL)
+    outcome = _BLOCKED if is_blocking else _SCHEDULED if times[0] else _QUEUED
+    result = accepted(outcome, space.revision, space.clock_ms, 0 if is_blocking else len(accepting))
+    for queue in () if is_blocking else opened:
+        seq = None
+        if queue in accepting:
+            entry = letters.new_entry(space, copies[user_id, queue.device_id], 1, times, collapse_key)
+            (seq,) = letters.enqueue(entry, [queue], times[0])
+        result.add_device(queue.device_id, seq)
+    for (owner_id, device_id), copy in copies.items():
+        if owner_id != user_id:
+            letters.copy_to_sender(space, copy, device_id, times, collapse_key)
+    if message.keep_history:
+        _keep(space, message, is_blocking)
+    return result
+
+
+def _keep(space: UserSpace, message: Outgoing, is_blocked: bool) -> None:
+    """Appends a direct message to both sides of its conversation. A blocked sender keeps theirs."""
+    if not is_blocked and message.sender_id != message.user_id:
+        history.add_direct(space, message.user_id, message.sender_id, message.encoded, False)
+    letters.keep_for_sender(space, message)
 
 
 def _send_to_group(
@@ -100,6 +166,13 @@ def _send_to_group(
             yield letters.BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
     else:
         outcome = _BLOCKED if blocking else _NO_RECIPIENTS
+    if message.keep_history:
+        to = lookups.participants(space.state, message)
+        assert not isinstance(to, Failed), to
+        readers = [user_id for user_id, _, blocks in to if not blocks or user_id == message.sender_id]
+        yield from letters.keep_in_group(
+            space, message.group_id, readers, history_rows.MESSAGE, message.encoded, message.sender_id
+        )
     result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     memory.remember(result)
     for queue in full[:FULL_RESULTS_MAX]:

@@ -12,6 +12,7 @@ import zlib
 from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import islice
+from typing import NamedTuple
 
 import xxhash
 
@@ -96,6 +97,41 @@ class Memory:
     def remember(self, result: SendResult) -> None:
         """Keeps the answer of a message that is new; it must not name anybody."""
         self._space.put(self._row_key, self._fingerprint + result.packed, None)
+
+
+class Record(NamedTuple):
+    """The row of a message. Its duplicate flag, which `SendResult.again` sets in every response, records
+    whether the message has been deleted."""
+
+    row_key: bytes
+    row: bytes
+
+    @property
+    def revision(self) -> int:
+        """The revision at which the message was accepted."""
+        return SendResult(self.row[FINGERPRINT_BYTES:]).revision
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether the sender deleted the message for everyone."""
+        return bool(self.row[FINGERPRINT_BYTES])
+
+    def rewrite(self, space: UserSpace, *, is_deleted: bool) -> None:
+        """Writes the row again with this flag."""
+        row = self.row
+        space.put(
+            self.row_key, row[:FINGERPRINT_BYTES] + bytes((is_deleted,)) + row[FINGERPRINT_BYTES + 1 :], row
+        )
+
+
+def find(space: UserSpace, user_id: str, group_id: str, sender_id: str, message_id: str) -> Record | None:
+    """Returns the record of a message that was accepted within the last 24 hours."""
+    generation, kind = space.clock_ms // REMEMBERED_MS, _GROUP if group_id else _USER
+    for row_key in keys.sent_keys(generation, kind, group_id or user_id, sender_id, message_id):
+        row = space.get(row_key)
+        if row is not None and space.clock_ms - SendResult(row[FINGERPRINT_BYTES:]).accept_ms < REMEMBERED_MS:
+            return Record(row_key, row)
+    return None
 
 
 def has_forgettable(state: StateReader, clock_ms: int) -> bool:

@@ -17,7 +17,7 @@ from kvraft.api.limits import DAY_MS
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.results import Failed
-from kvraft.machine.users import keys, revocations
+from kvraft.machine.users import keys, push_tokens, revocations
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, UserSpace
@@ -97,6 +97,8 @@ def open_session(
         space.space.record(keys.lease_history_key(replaced_lease_id, user_id, device_id), row, previous)
     space.space.record(keys.lease_history_key(lease_id, user_id, device_id), row, previous)
     space.touched.sessions[user_id, device_id] = None
+    if previous is None:
+        push_tokens.session_changed(space, user_id, device_id)
     return session_pb2.OpenSessionResponse(session=session, replaced_epoch=replaced_epoch)
 
 
@@ -138,6 +140,7 @@ def revoke_sessions(
         revoked.revoke_time.CopyFrom(response.revoke_time)
     space.put(keys.user_key(user_id), user.SerializeToString(deterministic=True), previous)
     for device in [revoked] if revoked is not None else user.devices:
+        push_tokens.remove(space, user_id, device.device_id)
         response.closed_sessions += end(space, user_id, device.device_id, SessionEnd.REVOKED)
     return response
 
@@ -156,6 +159,7 @@ def end(space: UserSpace, user_id: str, device_id: str, why: SessionEnd) -> bool
     space.space.record(row_key, ended, previous)
     space.space.record(keys.lease_history_key(lease_id, user_id, device_id), ended, previous)
     space.touched.sessions[user_id, device_id] = why
+    push_tokens.session_changed(space, user_id, device_id)
     return True
 
 

@@ -1,4 +1,4 @@
-"""The user data services: sessions, contacts, groups, messages, prekeys and user administration.
+"""The user data services: sessions, contacts, groups, messages, history, push, prekeys and administration.
 
     request -> `*_requests` or `field_rules` validates it
             -> `user_requests` converts it to a log command
@@ -8,6 +8,7 @@ Reads use the node's local state at the requested consistency level.
 
     *_service                          RPCs that need their own handler
     *_requests, checks, edit_checks    request validation
+    feature_level                      fields that need a feature level
     stored_ids                         existing IDs that would be rejected as new ones
     message_responses                  send results and queue descriptions
     queue_pages                        pagination of queues and dead letters

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import GRANTS_MAX, NAME_BYTES_MAX, PRINCIPAL_ROLES_MAX, USER_ID_BYTES_MAX
+from kvraft.machine import features
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth import BUILT_IN
-from kvraft.node import levels
-from kvraft.rpc.calls import CALL
 from kvraft.rpc.kv_requests import check_range
 from kvraft.rpc.rules import check_count, invalid, within
+from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_id, check_new_id
 from kvraft.rpc.users.edit_checks import check_different, check_timestamp
 from kvraft.v1 import auth_pb2, operation_pb2
@@ -25,6 +25,7 @@ _RESOURCES = (
     operation_pb2.RESOURCE_CLUSTER,
     operation_pb2.RESOURCE_AUTH,
     operation_pb2.RESOURCE_ALL_DATA,
+    operation_pb2.RESOURCE_PUSH_FEED,
 )
 
 
@@ -36,6 +37,8 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
         raise invalid("role.name", f"is {role.name}, a built-in role; choose another name")
     check_count("role.grants", role.grants, GRANTS_MAX)
     for position, grant in enumerate(role.grants):
+        if grant.resource == operation_pb2.RESOURCE_PUSH_FEED:
+            feature_level.require(features.MESSENGER_OPTIONS)
         try:
             _check_grant(grant)
         except RequestError as error:
@@ -73,9 +76,7 @@ def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
     if issuer.audience_claim:
         check_id("issuer.audience_claim", issuer.audience_claim, ISSUER_BYTES_MAX)
     if issuer.jwks_url or issuer.audience_claim or request.HasField("expected"):
-        call = CALL.get(None)  # None for a forwarded command, which its first node has checked
-        if call is not None and call.level() < ISSUER_OPTIONS_LEVEL:
-            raise levels.too_low(ISSUER_OPTIONS_LEVEL, call.level())
+        feature_level.require(ISSUER_OPTIONS_LEVEL)
     if issuer.jwks_url:
         try:
             jwks_download.check_url(issuer.jwks_url)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from google.protobuf.duration_pb2 import Duration
 from google.protobuf.field_mask_pb2 import FieldMask
 from google.protobuf.timestamp_pb2 import Timestamp
 
@@ -33,6 +34,16 @@ def check_different(field: str, ids: Sequence[str | int]) -> None:
     """Checks that nothing is twice in a list."""
     if len(set(ids)) < len(ids):
         raise invalid(field, "contains a duplicate")
+
+
+def check_duration(field: str, duration: Duration, least_s: int, most_s: int) -> None:
+    """Checks that a duration is valid and within these bounds."""
+    is_within = (least_s, 0) <= (duration.seconds, duration.nanos) <= (most_s, 0)
+    if not is_within or not 0 <= duration.nanos < 1_000_000_000:
+        given = (
+            f"{duration.seconds:,} s {duration.nanos:,} ns" if duration.nanos else f"{duration.seconds:,} s"
+        )
+        raise invalid(field, f"is {given}; {least_s} to {most_s:,} s are allowed")
 
 
 def check_timestamp(field: str, timestamp: Timestamp) -> None:

@@ -17,7 +17,17 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import blocks, contacts, groups, keys, prekeys, queues, sessions
+from kvraft.machine.users import (
+    blocks,
+    contacts,
+    conversations,
+    groups,
+    keys,
+    prekeys,
+    push_feed,
+    queues,
+    sessions,
+)
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.storage.interfaces import StateReader
 
@@ -59,6 +69,22 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
     for device in user.devices:
         yield from _prekeys(state, user_id, device.device_id)
         yield from _queue(state, user_id, device.device_id)
+    for device_id, push in push_feed.of_user(state, user_id):
+        yield "push_token", {"device_id": device_id, **_fields(push.token)}
+    if user.HasField("settings"):
+        yield "settings", _fields(user.settings)
+    yield from _history(state, user_id)
+
+
+def _history(state: StateReader, user_id: str) -> Iterator[Line]:
+    for _, place in conversations.by_activity(state, user_id):
+        if (conversation := conversations.find(state, place)) is not None:
+            summary = conversation.summary()
+            summary.ClearField("last_entry")
+            yield "conversation", _fields(summary)
+            name = {"group_id": summary.group_id} if summary.group_id else {"peer_id": summary.peer_id}
+            for entry in conversation.entries():
+                yield "history_entry", {**name, **_fields(conversations.shown(entry))}
 
 
 def _user(user_id: str, user: row_pb2.UserRow) -> dict[str, Any]:
@@ -93,7 +119,9 @@ def _queue(state: StateReader, user_id: str, device_id: str) -> Iterator[Line]:
     row = state.get(queue)
     if row is None:
         return
-    counters = {name: count for name, count in asdict(QueueRow.decode(row)).items() if count}
+    counters = {
+        name: count for name, count in asdict(QueueRow.decode(row)).items() if count and name != "push"
+    }
     # As in the JSON of protobuf, numbers of 64 bits are texts.
     told = {name: count if name == "attempts" else str(count) for name, count in counters.items()}
     yield "queue", {"device_id": device_id, **told}

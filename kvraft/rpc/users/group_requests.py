@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.api.limits import MEMBERS_MAX
+from kvraft.machine import features
 from kvraft.machine.users import groups
 from kvraft.rpc.rules import check_count, invalid
+from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_group_id, check_new_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_different, check_etag, check_mask
+from kvraft.rpc.users.history_requests import check_retention
 from kvraft.v1 import group_pb2
 
 TITLE_BYTES_MAX = 256
@@ -28,7 +31,9 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
     _check_group(request.group)
-    check_mask("update_mask", request.update_mask, groups.FIELDS)
+    check_mask("update_mask", request.update_mask, (*groups.FIELDS, *groups.OPTIONS))
+    if any(path in groups.OPTIONS for path in request.update_mask.paths):
+        feature_level.require(features.MESSENGER_OPTIONS)
     check_etag("etag", request.etag)
     _check_actor(request.actor_id)
 
@@ -46,6 +51,9 @@ def _check_group(group: group_pb2.Group) -> None:
     check_group_id("group.group_id", group.group_id)
     check_bytes("group.title", group.title, TITLE_BYTES_MAX)
     check_bytes("group.data", group.data, DATA_BYTES_MAX)
+    if group.membership_events or group.HasField("history_retention"):
+        feature_level.require(features.MESSENGER_OPTIONS)
+        check_retention("group.history_retention", group.history_retention)
 
 
 def _check_actor(actor_id: str) -> None:

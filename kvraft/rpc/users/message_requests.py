@@ -12,10 +12,12 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
+from kvraft.api.limits import DEVICES_MAX, NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
+from kvraft.machine import features
 from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.protowire import Writer, field_size
 from kvraft.rpc.rules import check_count, check_request_size, invalid
+from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import (
     check_bytes,
     check_device_id,
@@ -67,15 +69,61 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
         check_bytes("collapse_key", request.collapse_key, COLLAPSE_KEY_BYTES_MAX)
     if request.view not in _VIEWS:
         raise invalid("view", f"has unknown value {request.view}")
+    if request.keep_history or request.copy_to_sender or request.device_payloads:
+        _check_options(request)
     if not request.ephemeral:
         return
     for field, is_set in (
         ("deliver_time", request.HasField("deliver_time")),
         ("collapse_key", bool(request.collapse_key)),
         ("message.request_receipt", request.message.request_receipt),
+        ("keep_history", request.keep_history),
+        ("copy_to_sender", request.copy_to_sender),
+        ("device_payloads", bool(request.device_payloads)),
     ):
         if is_set:
             raise invalid(field, "must not be set for an ephemeral message")
+
+
+def _check_options(request: message_pb2.SendMessageRequest) -> None:
+    feature_level.require(features.MESSENGER_OPTIONS)
+    if request.keep_history and request.HasField("deliver_time"):
+        raise invalid("keep_history", "must not be set for a scheduled message")
+    _check_device_payloads(request.device_payloads, request.message.group_id)
+
+
+def _check_device_payloads(payloads: Sequence[message_pb2.DevicePayload], group_id: str) -> None:
+    if payloads and group_id:
+        raise invalid("device_payloads", "must not be set for a group message")
+    check_count("device_payloads", payloads, 2 * DEVICES_MAX, least=0)
+    for position, each in enumerate(payloads):
+        check_user_id(f"device_payloads[{position}].user_id", each.user_id)
+        check_device_id(f"device_payloads[{position}].device_id", each.device_id)
+        check_bytes(f"device_payloads[{position}].payload", each.payload, PAYLOAD_BYTES_MAX)
+    if len({(each.user_id, each.device_id) for each in payloads}) < len(payloads):
+        raise invalid("device_payloads", "names a device twice")
+
+
+def check_delete(request: message_pb2.DeleteMessageRequest | message_pb2.EditMessageRequest) -> None:
+    """Checks a DeleteMessage, or the same fields of an EditMessage."""
+    check_id("message_id", request.message_id, MESSAGE_ID_BYTES_MAX)
+    check_user_id("sender_id", request.sender_id)
+    if request.device_id:
+        check_device_id("device_id", request.device_id)
+    match request.WhichOneof("destination"):
+        case "user_id":
+            check_user_id("user_id", request.user_id)
+        case "group_id":
+            check_group_id("group_id", request.group_id)
+        case _:
+            raise invalid("destination", "is not set; set `user_id` or `group_id`")
+
+
+def check_edit(request: message_pb2.EditMessageRequest) -> None:
+    """Checks an EditMessage."""
+    check_delete(request)
+    check_bytes("payload", request.payload, PAYLOAD_BYTES_MAX)
+    _check_device_payloads(request.device_payloads, request.group_id)
 
 
 def is_valid_plain(message: Outgoing) -> bool:
@@ -85,6 +133,8 @@ def is_valid_plain(message: Outgoing) -> bool:
         check_user_id("message.user_id", message.user_id)
         _check_content(message.content_type, message.payload)
         check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
+        if message.keep_history or message.copy_to_sender:
+            feature_level.require(features.MESSENGER_OPTIONS)
     except RequestError:
         return False
     return True
@@ -106,6 +156,8 @@ def write_plain_command(writer: Writer, message: Outgoing) -> None:
     writer.header(30, _request_size(message))  # send_message
     writer.data(1, message.encoded)
     writer.integer(7, message.view)
+    writer.integer(9, message.keep_history)
+    writer.integer(10, message.copy_to_sender)
 
 
 def plain_command_size(message: Outgoing) -> int:
@@ -114,7 +166,8 @@ def plain_command_size(message: Outgoing) -> int:
 
 
 def _request_size(message: Outgoing) -> int:
-    return field_size(1, len(message.encoded)) + (2 if message.view else 0)
+    options = (1 if message.view else 0) + message.keep_history + message.copy_to_sender
+    return field_size(1, len(message.encoded)) + 2 * options
 
 
 def _check_message(message: message_pb2.Message) -> None:
@@ -133,6 +186,10 @@ def _check_message(message: message_pb2.Message) -> None:
         check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
     if message.HasField("client_time"):
         _check_timestamp("message.client_time", message.client_time)
+    if message.HasField("event"):
+        raise invalid("message.event", "must not be set; only the server generates events")
+    if message.HasField("edit_time"):
+        raise invalid("message.edit_time", "must not be set; use EditMessage")
 
 
 def _check_origin(message_id: str, sender_id: str, sender_device_id: str) -> None:
@@ -149,6 +206,10 @@ def _check_content(kind: int, payload: bytes) -> None:
     if kind == message_pb2.CONTENT_TYPE_RECEIPT:
         raise invalid(
             "message.content_type", "must not be RECEIPT, which is reserved for server-generated receipts"
+        )
+    if kind == message_pb2.CONTENT_TYPE_EVENT:
+        raise invalid(
+            "message.content_type", "must not be EVENT, which is reserved for server-generated events"
         )
     if not kind or kind not in _CONTENT_TYPES:
         raise invalid("message.content_type", f"has unknown value {kind}")

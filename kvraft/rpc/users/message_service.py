@@ -151,3 +151,4 @@ def _fill(
     result.error.code = code_number(outcome.reason)
     result.error.reason = outcome.reason.name
     result.error.message = str(outcome)
+    result.error.metadata.update(outcome.metadata)

@@ -27,6 +27,8 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	MessageService_SendMessage_FullMethodName         = "/kvraft.v1.MessageService/SendMessage"
 	MessageService_BatchSendMessages_FullMethodName   = "/kvraft.v1.MessageService/BatchSendMessages"
+	MessageService_EditMessage_FullMethodName         = "/kvraft.v1.MessageService/EditMessage"
+	MessageService_DeleteMessage_FullMethodName       = "/kvraft.v1.MessageService/DeleteMessage"
 	MessageService_ReceiveMessages_FullMethodName     = "/kvraft.v1.MessageService/ReceiveMessages"
 	MessageService_PullMessages_FullMethodName        = "/kvraft.v1.MessageService/PullMessages"
 	MessageService_AcknowledgeMessages_FullMethodName = "/kvraft.v1.MessageService/AcknowledgeMessages"
@@ -60,6 +62,14 @@ type MessageServiceClient interface {
 	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
 	// in SendMessage.
 	BatchSendMessages(ctx context.Context, in *BatchSendMessagesRequest, opts ...grpc.CallOption) (*BatchSendMessagesResponse, error)
+	// Replaces the payload of a message in the history and in every queue that still holds it. Each
+	// device of the participants also receives an `edited` event. Only the sender's own messages can
+	// be named: any other, and a deleted one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND.
+	EditMessage(ctx context.Context, in *EditMessageRequest, opts ...grpc.CallOption) (*EditMessageResponse, error)
+	// Deletes a message for everyone: removes it from every queue that still holds it and leaves a
+	// placeholder in the history. Each device of the participants also receives a `deleted` event.
+	// Errors are as for EditMessage, except that deleting a message again succeeds.
+	DeleteMessage(ctx context.Context, in *DeleteMessageRequest, opts ...grpc.CallOption) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
 	ReceiveMessages(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReceiveMessagesRequest, ReceiveMessagesResponse], error)
 	// Returns the oldest messages of a queue, with optional long polling. Messages remain queued and
@@ -105,6 +115,26 @@ func (c *messageServiceClient) BatchSendMessages(ctx context.Context, in *BatchS
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(BatchSendMessagesResponse)
 	err := c.cc.Invoke(ctx, MessageService_BatchSendMessages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messageServiceClient) EditMessage(ctx context.Context, in *EditMessageRequest, opts ...grpc.CallOption) (*EditMessageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EditMessageResponse)
+	err := c.cc.Invoke(ctx, MessageService_EditMessage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messageServiceClient) DeleteMessage(ctx context.Context, in *DeleteMessageRequest, opts ...grpc.CallOption) (*DeleteMessageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteMessageResponse)
+	err := c.cc.Invoke(ctx, MessageService_DeleteMessage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -226,6 +256,14 @@ type MessageServiceServer interface {
 	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
 	// in SendMessage.
 	BatchSendMessages(context.Context, *BatchSendMessagesRequest) (*BatchSendMessagesResponse, error)
+	// Replaces the payload of a message in the history and in every queue that still holds it. Each
+	// device of the participants also receives an `edited` event. Only the sender's own messages can
+	// be named: any other, and a deleted one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND.
+	EditMessage(context.Context, *EditMessageRequest) (*EditMessageResponse, error)
+	// Deletes a message for everyone: removes it from every queue that still holds it and leaves a
+	// placeholder in the history. Each device of the participants also receives a `deleted` event.
+	// Errors are as for EditMessage, except that deleting a message again succeeds.
+	DeleteMessage(context.Context, *DeleteMessageRequest) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
 	ReceiveMessages(grpc.BidiStreamingServer[ReceiveMessagesRequest, ReceiveMessagesResponse]) error
 	// Returns the oldest messages of a queue, with optional long polling. Messages remain queued and
@@ -262,6 +300,12 @@ func (UnimplementedMessageServiceServer) SendMessage(context.Context, *SendMessa
 }
 func (UnimplementedMessageServiceServer) BatchSendMessages(context.Context, *BatchSendMessagesRequest) (*BatchSendMessagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchSendMessages not implemented")
+}
+func (UnimplementedMessageServiceServer) EditMessage(context.Context, *EditMessageRequest) (*EditMessageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EditMessage not implemented")
+}
+func (UnimplementedMessageServiceServer) DeleteMessage(context.Context, *DeleteMessageRequest) (*DeleteMessageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteMessage not implemented")
 }
 func (UnimplementedMessageServiceServer) ReceiveMessages(grpc.BidiStreamingServer[ReceiveMessagesRequest, ReceiveMessagesResponse]) error {
 	return status.Error(codes.Unimplemented, "method ReceiveMessages not implemented")
@@ -343,6 +387,42 @@ func _MessageService_BatchSendMessages_Handler(srv interface{}, ctx context.Cont
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MessageServiceServer).BatchSendMessages(ctx, req.(*BatchSendMessagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MessageService_EditMessage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EditMessageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessageServiceServer).EditMessage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MessageService_EditMessage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessageServiceServer).EditMessage(ctx, req.(*EditMessageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MessageService_DeleteMessage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteMessageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessageServiceServer).DeleteMessage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MessageService_DeleteMessage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessageServiceServer).DeleteMessage(ctx, req.(*DeleteMessageRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -512,6 +592,14 @@ var MessageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BatchSendMessages",
 			Handler:    _MessageService_BatchSendMessages_Handler,
+		},
+		{
+			MethodName: "EditMessage",
+			Handler:    _MessageService_EditMessage_Handler,
+		},
+		{
+			MethodName: "DeleteMessage",
+			Handler:    _MessageService_DeleteMessage_Handler,
 		},
 		{
 			MethodName: "PullMessages",

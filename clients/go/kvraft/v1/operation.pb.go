@@ -45,6 +45,8 @@ const (
 	Resource_RESOURCE_AUTH Resource = 4
 	// All stored data.
 	Resource_RESOURCE_ALL_DATA Resource = 5
+	// The feed of offline devices to notify, including their push tokens.
+	Resource_RESOURCE_PUSH_FEED Resource = 6
 )
 
 // Enum value maps for Resource.
@@ -56,6 +58,7 @@ var (
 		3: "RESOURCE_STREAM",
 		4: "RESOURCE_AUTH",
 		5: "RESOURCE_ALL_DATA",
+		6: "RESOURCE_PUSH_FEED",
 	}
 	Resource_value = map[string]int32{
 		"RESOURCE_UNSPECIFIED": 0,
@@ -64,6 +67,7 @@ var (
 		"RESOURCE_STREAM":      3,
 		"RESOURCE_AUTH":        4,
 		"RESOURCE_ALL_DATA":    5,
+		"RESOURCE_PUSH_FEED":   6,
 	}
 )
 
@@ -360,14 +364,15 @@ const file_kvraft_v1_operation_proto_rawDesc = "" +
 	"\x06access\x18\x03 \x01(\x0e2\x11.kvraft.v1.AccessR\x06access\x12&\n" +
 	"\x05space\x18\x04 \x01(\x0e2\x10.kvraft.v1.SpaceR\x05space\x12\x14\n" +
 	"\x05since\x18\x05 \x01(\rR\x05since\x12\x14\n" +
-	"\x05actor\x18\x06 \x03(\tR\x05actor*\x8c\x01\n" +
+	"\x05actor\x18\x06 \x03(\tR\x05actor*\xa4\x01\n" +
 	"\bResource\x12\x18\n" +
 	"\x14RESOURCE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10RESOURCE_CLUSTER\x10\x01\x12\x11\n" +
 	"\rRESOURCE_NODE\x10\x02\x12\x13\n" +
 	"\x0fRESOURCE_STREAM\x10\x03\x12\x11\n" +
 	"\rRESOURCE_AUTH\x10\x04\x12\x15\n" +
-	"\x11RESOURCE_ALL_DATA\x10\x05*f\n" +
+	"\x11RESOURCE_ALL_DATA\x10\x05\x12\x16\n" +
+	"\x12RESOURCE_PUSH_FEED\x10\x06*f\n" +
 	"\x06Access\x12\x16\n" +
 	"\x12ACCESS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vACCESS_READ\x10\x01\x12\x10\n" +

@@ -859,8 +859,10 @@ type PipelineError struct {
 	// With NO_SPACE, the batch positions of the commands that need space. The other commands can be
 	// retried without them.
 	RefusedPositions []uint32 `protobuf:"varint,7,rep,packed,name=refused_positions,json=refusedPositions,proto3" json:"refused_positions,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// With DEVICE_LIST_STALE, the details of the error, as in google.rpc.ErrorInfo.
+	Metadata      map[string]string `protobuf:"bytes,8,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PipelineError) Reset() {
@@ -938,6 +940,13 @@ func (x *PipelineError) GetField() string {
 func (x *PipelineError) GetRefusedPositions() []uint32 {
 	if x != nil {
 		return x.RefusedPositions
+	}
+	return nil
+}
+
+func (x *PipelineError) GetMetadata() map[string]string {
+	if x != nil {
+		return x.Metadata
 	}
 	return nil
 }
@@ -1049,7 +1058,7 @@ type BatchCallRequest_Call struct {
 
 func (x *BatchCallRequest_Call) Reset() {
 	*x = BatchCallRequest_Call{}
-	mi := &file_kvraft_v1_pipeline_proto_msgTypes[10]
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1070,7 @@ func (x *BatchCallRequest_Call) String() string {
 func (*BatchCallRequest_Call) ProtoMessage() {}
 
 func (x *BatchCallRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_pipeline_proto_msgTypes[10]
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1116,7 +1125,7 @@ type BatchCallResponse_Answer struct {
 
 func (x *BatchCallResponse_Answer) Reset() {
 	*x = BatchCallResponse_Answer{}
-	mi := &file_kvraft_v1_pipeline_proto_msgTypes[11]
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1137,7 @@ func (x *BatchCallResponse_Answer) String() string {
 func (*BatchCallResponse_Answer) ProtoMessage() {}
 
 func (x *BatchCallResponse_Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_pipeline_proto_msgTypes[11]
+	mi := &file_kvraft_v1_pipeline_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1263,7 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\n" +
 	"ReadResult\x12#\n" +
 	"\x02kv\x18\x01 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\x12\x18\n" +
-	"\aomitted\x18\x02 \x01(\bR\aomitted\"\xe3\x01\n" +
+	"\aomitted\x18\x02 \x01(\bR\aomitted\"\xe4\x02\n" +
 	"\rPipelineError\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -1262,7 +1271,11 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\rmaybe_applied\x18\x04 \x01(\bR\fmaybeApplied\x12$\n" +
 	"\x0eretry_after_ms\x18\x05 \x01(\x04R\fretryAfterMs\x12\x14\n" +
 	"\x05field\x18\x06 \x01(\tR\x05field\x12+\n" +
-	"\x11refused_positions\x18\a \x03(\rR\x10refusedPositions\"\xa7\x01\n" +
+	"\x11refused_positions\x18\a \x03(\rR\x10refusedPositions\x12B\n" +
+	"\bmetadata\x18\b \x03(\v2&.kvraft.v1.PipelineError.MetadataEntryR\bmetadata\x1a;\n" +
+	"\rMetadataEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa7\x01\n" +
 	"\x10BatchCallRequest\x126\n" +
 	"\x05calls\x18\x01 \x03(\v2 .kvraft.v1.BatchCallRequest.CallR\x05calls\x1a[\n" +
 	"\x04Call\x12\x16\n" +
@@ -1293,7 +1306,7 @@ func file_kvraft_v1_pipeline_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_pipeline_proto_rawDescData
 }
 
-var file_kvraft_v1_pipeline_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_kvraft_v1_pipeline_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_kvraft_v1_pipeline_proto_goTypes = []any{
 	(*PipelineRequest)(nil),          // 0: kvraft.v1.PipelineRequest
 	(*WriteBatch)(nil),               // 1: kvraft.v1.WriteBatch
@@ -1305,72 +1318,74 @@ var file_kvraft_v1_pipeline_proto_goTypes = []any{
 	(*PipelineError)(nil),            // 7: kvraft.v1.PipelineError
 	(*BatchCallRequest)(nil),         // 8: kvraft.v1.BatchCallRequest
 	(*BatchCallResponse)(nil),        // 9: kvraft.v1.BatchCallResponse
-	(*BatchCallRequest_Call)(nil),    // 10: kvraft.v1.BatchCallRequest.Call
-	(*BatchCallResponse_Answer)(nil), // 11: kvraft.v1.BatchCallResponse.Answer
-	(*RequestId)(nil),                // 12: kvraft.v1.RequestId
-	(*PutRequest)(nil),               // 13: kvraft.v1.PutRequest
-	(*DeleteRequest)(nil),            // 14: kvraft.v1.DeleteRequest
-	(*DeleteRangeRequest)(nil),       // 15: kvraft.v1.DeleteRangeRequest
-	(*CompareAndSetRequest)(nil),     // 16: kvraft.v1.CompareAndSetRequest
-	(*BatchWriteRequest)(nil),        // 17: kvraft.v1.BatchWriteRequest
-	(*TxnRequest)(nil),               // 18: kvraft.v1.TxnRequest
-	(*GrantLeaseRequest)(nil),        // 19: kvraft.v1.GrantLeaseRequest
-	(*RevokeLeaseRequest)(nil),       // 20: kvraft.v1.RevokeLeaseRequest
-	(*UserDataCommand)(nil),          // 21: kvraft.v1.UserDataCommand
-	(Consistency)(0),                 // 22: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),           // 23: kvraft.v1.ResponseHeader
-	(*PutResponse)(nil),              // 24: kvraft.v1.PutResponse
-	(*DeleteResponse)(nil),           // 25: kvraft.v1.DeleteResponse
-	(*DeleteRangeResponse)(nil),      // 26: kvraft.v1.DeleteRangeResponse
-	(*CompareAndSetResponse)(nil),    // 27: kvraft.v1.CompareAndSetResponse
-	(*BatchWriteResponse)(nil),       // 28: kvraft.v1.BatchWriteResponse
-	(*TxnResponse)(nil),              // 29: kvraft.v1.TxnResponse
-	(*GrantLeaseResponse)(nil),       // 30: kvraft.v1.GrantLeaseResponse
-	(*RevokeLeaseResponse)(nil),      // 31: kvraft.v1.RevokeLeaseResponse
-	(*UserDataResponse)(nil),         // 32: kvraft.v1.UserDataResponse
-	(*KeyValue)(nil),                 // 33: kvraft.v1.KeyValue
+	nil,                              // 10: kvraft.v1.PipelineError.MetadataEntry
+	(*BatchCallRequest_Call)(nil),    // 11: kvraft.v1.BatchCallRequest.Call
+	(*BatchCallResponse_Answer)(nil), // 12: kvraft.v1.BatchCallResponse.Answer
+	(*RequestId)(nil),                // 13: kvraft.v1.RequestId
+	(*PutRequest)(nil),               // 14: kvraft.v1.PutRequest
+	(*DeleteRequest)(nil),            // 15: kvraft.v1.DeleteRequest
+	(*DeleteRangeRequest)(nil),       // 16: kvraft.v1.DeleteRangeRequest
+	(*CompareAndSetRequest)(nil),     // 17: kvraft.v1.CompareAndSetRequest
+	(*BatchWriteRequest)(nil),        // 18: kvraft.v1.BatchWriteRequest
+	(*TxnRequest)(nil),               // 19: kvraft.v1.TxnRequest
+	(*GrantLeaseRequest)(nil),        // 20: kvraft.v1.GrantLeaseRequest
+	(*RevokeLeaseRequest)(nil),       // 21: kvraft.v1.RevokeLeaseRequest
+	(*UserDataCommand)(nil),          // 22: kvraft.v1.UserDataCommand
+	(Consistency)(0),                 // 23: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),           // 24: kvraft.v1.ResponseHeader
+	(*PutResponse)(nil),              // 25: kvraft.v1.PutResponse
+	(*DeleteResponse)(nil),           // 26: kvraft.v1.DeleteResponse
+	(*DeleteRangeResponse)(nil),      // 27: kvraft.v1.DeleteRangeResponse
+	(*CompareAndSetResponse)(nil),    // 28: kvraft.v1.CompareAndSetResponse
+	(*BatchWriteResponse)(nil),       // 29: kvraft.v1.BatchWriteResponse
+	(*TxnResponse)(nil),              // 30: kvraft.v1.TxnResponse
+	(*GrantLeaseResponse)(nil),       // 31: kvraft.v1.GrantLeaseResponse
+	(*RevokeLeaseResponse)(nil),      // 32: kvraft.v1.RevokeLeaseResponse
+	(*UserDataResponse)(nil),         // 33: kvraft.v1.UserDataResponse
+	(*KeyValue)(nil),                 // 34: kvraft.v1.KeyValue
 }
 var file_kvraft_v1_pipeline_proto_depIdxs = []int32{
 	1,  // 0: kvraft.v1.PipelineRequest.writes:type_name -> kvraft.v1.WriteBatch
 	3,  // 1: kvraft.v1.PipelineRequest.reads:type_name -> kvraft.v1.ReadBatch
-	12, // 2: kvraft.v1.WriteBatch.request_id:type_name -> kvraft.v1.RequestId
+	13, // 2: kvraft.v1.WriteBatch.request_id:type_name -> kvraft.v1.RequestId
 	2,  // 3: kvraft.v1.WriteBatch.commands:type_name -> kvraft.v1.WriteCommand
-	13, // 4: kvraft.v1.WriteCommand.put:type_name -> kvraft.v1.PutRequest
-	14, // 5: kvraft.v1.WriteCommand.delete:type_name -> kvraft.v1.DeleteRequest
-	15, // 6: kvraft.v1.WriteCommand.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
-	16, // 7: kvraft.v1.WriteCommand.compare_and_set:type_name -> kvraft.v1.CompareAndSetRequest
-	17, // 8: kvraft.v1.WriteCommand.batch_write:type_name -> kvraft.v1.BatchWriteRequest
-	18, // 9: kvraft.v1.WriteCommand.txn:type_name -> kvraft.v1.TxnRequest
-	19, // 10: kvraft.v1.WriteCommand.grant_lease:type_name -> kvraft.v1.GrantLeaseRequest
-	20, // 11: kvraft.v1.WriteCommand.revoke_lease:type_name -> kvraft.v1.RevokeLeaseRequest
-	21, // 12: kvraft.v1.WriteCommand.user_data:type_name -> kvraft.v1.UserDataCommand
-	22, // 13: kvraft.v1.ReadBatch.consistency:type_name -> kvraft.v1.Consistency
-	23, // 14: kvraft.v1.PipelineResponse.header:type_name -> kvraft.v1.ResponseHeader
+	14, // 4: kvraft.v1.WriteCommand.put:type_name -> kvraft.v1.PutRequest
+	15, // 5: kvraft.v1.WriteCommand.delete:type_name -> kvraft.v1.DeleteRequest
+	16, // 6: kvraft.v1.WriteCommand.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
+	17, // 7: kvraft.v1.WriteCommand.compare_and_set:type_name -> kvraft.v1.CompareAndSetRequest
+	18, // 8: kvraft.v1.WriteCommand.batch_write:type_name -> kvraft.v1.BatchWriteRequest
+	19, // 9: kvraft.v1.WriteCommand.txn:type_name -> kvraft.v1.TxnRequest
+	20, // 10: kvraft.v1.WriteCommand.grant_lease:type_name -> kvraft.v1.GrantLeaseRequest
+	21, // 11: kvraft.v1.WriteCommand.revoke_lease:type_name -> kvraft.v1.RevokeLeaseRequest
+	22, // 12: kvraft.v1.WriteCommand.user_data:type_name -> kvraft.v1.UserDataCommand
+	23, // 13: kvraft.v1.ReadBatch.consistency:type_name -> kvraft.v1.Consistency
+	24, // 14: kvraft.v1.PipelineResponse.header:type_name -> kvraft.v1.ResponseHeader
 	5,  // 15: kvraft.v1.PipelineResponse.results:type_name -> kvraft.v1.WriteResult
 	6,  // 16: kvraft.v1.PipelineResponse.values:type_name -> kvraft.v1.ReadResult
 	7,  // 17: kvraft.v1.PipelineResponse.error:type_name -> kvraft.v1.PipelineError
-	24, // 18: kvraft.v1.WriteResult.put:type_name -> kvraft.v1.PutResponse
-	25, // 19: kvraft.v1.WriteResult.delete:type_name -> kvraft.v1.DeleteResponse
-	26, // 20: kvraft.v1.WriteResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
-	27, // 21: kvraft.v1.WriteResult.compare_and_set:type_name -> kvraft.v1.CompareAndSetResponse
-	28, // 22: kvraft.v1.WriteResult.batch_write:type_name -> kvraft.v1.BatchWriteResponse
-	29, // 23: kvraft.v1.WriteResult.txn:type_name -> kvraft.v1.TxnResponse
-	30, // 24: kvraft.v1.WriteResult.grant_lease:type_name -> kvraft.v1.GrantLeaseResponse
-	31, // 25: kvraft.v1.WriteResult.revoke_lease:type_name -> kvraft.v1.RevokeLeaseResponse
-	32, // 26: kvraft.v1.WriteResult.user_data:type_name -> kvraft.v1.UserDataResponse
+	25, // 18: kvraft.v1.WriteResult.put:type_name -> kvraft.v1.PutResponse
+	26, // 19: kvraft.v1.WriteResult.delete:type_name -> kvraft.v1.DeleteResponse
+	27, // 20: kvraft.v1.WriteResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
+	28, // 21: kvraft.v1.WriteResult.compare_and_set:type_name -> kvraft.v1.CompareAndSetResponse
+	29, // 22: kvraft.v1.WriteResult.batch_write:type_name -> kvraft.v1.BatchWriteResponse
+	30, // 23: kvraft.v1.WriteResult.txn:type_name -> kvraft.v1.TxnResponse
+	31, // 24: kvraft.v1.WriteResult.grant_lease:type_name -> kvraft.v1.GrantLeaseResponse
+	32, // 25: kvraft.v1.WriteResult.revoke_lease:type_name -> kvraft.v1.RevokeLeaseResponse
+	33, // 26: kvraft.v1.WriteResult.user_data:type_name -> kvraft.v1.UserDataResponse
 	7,  // 27: kvraft.v1.WriteResult.error:type_name -> kvraft.v1.PipelineError
-	33, // 28: kvraft.v1.ReadResult.kv:type_name -> kvraft.v1.KeyValue
-	10, // 29: kvraft.v1.BatchCallRequest.calls:type_name -> kvraft.v1.BatchCallRequest.Call
-	11, // 30: kvraft.v1.BatchCallResponse.answers:type_name -> kvraft.v1.BatchCallResponse.Answer
-	0,  // 31: kvraft.v1.PipelineService.Pipeline:input_type -> kvraft.v1.PipelineRequest
-	8,  // 32: kvraft.v1.PipelineService.BatchCall:input_type -> kvraft.v1.BatchCallRequest
-	4,  // 33: kvraft.v1.PipelineService.Pipeline:output_type -> kvraft.v1.PipelineResponse
-	9,  // 34: kvraft.v1.PipelineService.BatchCall:output_type -> kvraft.v1.BatchCallResponse
-	33, // [33:35] is the sub-list for method output_type
-	31, // [31:33] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	34, // 28: kvraft.v1.ReadResult.kv:type_name -> kvraft.v1.KeyValue
+	10, // 29: kvraft.v1.PipelineError.metadata:type_name -> kvraft.v1.PipelineError.MetadataEntry
+	11, // 30: kvraft.v1.BatchCallRequest.calls:type_name -> kvraft.v1.BatchCallRequest.Call
+	12, // 31: kvraft.v1.BatchCallResponse.answers:type_name -> kvraft.v1.BatchCallResponse.Answer
+	0,  // 32: kvraft.v1.PipelineService.Pipeline:input_type -> kvraft.v1.PipelineRequest
+	8,  // 33: kvraft.v1.PipelineService.BatchCall:input_type -> kvraft.v1.BatchCallRequest
+	4,  // 34: kvraft.v1.PipelineService.Pipeline:output_type -> kvraft.v1.PipelineResponse
+	9,  // 35: kvraft.v1.PipelineService.BatchCall:output_type -> kvraft.v1.BatchCallResponse
+	34, // [34:36] is the sub-list for method output_type
+	32, // [32:34] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_pipeline_proto_init() }
@@ -1410,7 +1425,7 @@ func file_kvraft_v1_pipeline_proto_init() {
 		(*WriteResult_UserData)(nil),
 		(*WriteResult_Error)(nil),
 	}
-	file_kvraft_v1_pipeline_proto_msgTypes[11].OneofWrappers = []any{
+	file_kvraft_v1_pipeline_proto_msgTypes[12].OneofWrappers = []any{
 		(*BatchCallResponse_Answer_Response)(nil),
 		(*BatchCallResponse_Answer_Status)(nil),
 	}
@@ -1420,7 +1435,7 @@ func file_kvraft_v1_pipeline_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_pipeline_proto_rawDesc), len(file_kvraft_v1_pipeline_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -71,6 +71,14 @@ type UserDataCommand struct {
 	//	*UserDataCommand_DisableAuth
 	//	*UserDataCommand_UpdateIssuer
 	//	*UserDataCommand_DeleteIssuer
+	//	*UserDataCommand_UpdateUserSettings
+	//	*UserDataCommand_EditMessage
+	//	*UserDataCommand_DeleteMessage
+	//	*UserDataCommand_MarkRead
+	//	*UserDataCommand_SetPushToken
+	//	*UserDataCommand_DeletePushToken
+	//	*UserDataCommand_LeasePushEntries
+	//	*UserDataCommand_AcknowledgePushEntries
 	Command       isUserDataCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -446,6 +454,78 @@ func (x *UserDataCommand) GetDeleteIssuer() *DeleteIssuerRequest {
 	return nil
 }
 
+func (x *UserDataCommand) GetUpdateUserSettings() *UpdateUserSettingsRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_UpdateUserSettings); ok {
+			return x.UpdateUserSettings
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetEditMessage() *EditMessageRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_EditMessage); ok {
+			return x.EditMessage
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetDeleteMessage() *DeleteMessageRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_DeleteMessage); ok {
+			return x.DeleteMessage
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetMarkRead() *MarkReadRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_MarkRead); ok {
+			return x.MarkRead
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetSetPushToken() *SetPushTokenRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_SetPushToken); ok {
+			return x.SetPushToken
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetDeletePushToken() *DeletePushTokenRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_DeletePushToken); ok {
+			return x.DeletePushToken
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetLeasePushEntries() *LeasePushEntriesRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_LeasePushEntries); ok {
+			return x.LeasePushEntries
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetAcknowledgePushEntries() *AcknowledgePushEntriesRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_AcknowledgePushEntries); ok {
+			return x.AcknowledgePushEntries
+		}
+	}
+	return nil
+}
+
 type isUserDataCommand_Command interface {
 	isUserDataCommand_Command()
 }
@@ -635,6 +715,46 @@ type UserDataCommand_DeleteIssuer struct {
 	DeleteIssuer *DeleteIssuerRequest `protobuf:"bytes,59,opt,name=delete_issuer,json=deleteIssuer,proto3,oneof"`
 }
 
+type UserDataCommand_UpdateUserSettings struct {
+	// Runs SettingsService.UpdateUserSettings.
+	UpdateUserSettings *UpdateUserSettingsRequest `protobuf:"bytes,60,opt,name=update_user_settings,json=updateUserSettings,proto3,oneof"`
+}
+
+type UserDataCommand_EditMessage struct {
+	// Runs MessageService.EditMessage.
+	EditMessage *EditMessageRequest `protobuf:"bytes,61,opt,name=edit_message,json=editMessage,proto3,oneof"`
+}
+
+type UserDataCommand_DeleteMessage struct {
+	// Runs MessageService.DeleteMessage.
+	DeleteMessage *DeleteMessageRequest `protobuf:"bytes,62,opt,name=delete_message,json=deleteMessage,proto3,oneof"`
+}
+
+type UserDataCommand_MarkRead struct {
+	// Runs HistoryService.MarkRead.
+	MarkRead *MarkReadRequest `protobuf:"bytes,63,opt,name=mark_read,json=markRead,proto3,oneof"`
+}
+
+type UserDataCommand_SetPushToken struct {
+	// Runs PushService.SetPushToken.
+	SetPushToken *SetPushTokenRequest `protobuf:"bytes,64,opt,name=set_push_token,json=setPushToken,proto3,oneof"`
+}
+
+type UserDataCommand_DeletePushToken struct {
+	// Runs PushService.DeletePushToken.
+	DeletePushToken *DeletePushTokenRequest `protobuf:"bytes,65,opt,name=delete_push_token,json=deletePushToken,proto3,oneof"`
+}
+
+type UserDataCommand_LeasePushEntries struct {
+	// Runs PushService.LeasePushEntries.
+	LeasePushEntries *LeasePushEntriesRequest `protobuf:"bytes,66,opt,name=lease_push_entries,json=leasePushEntries,proto3,oneof"`
+}
+
+type UserDataCommand_AcknowledgePushEntries struct {
+	// Runs PushService.AcknowledgePushEntries.
+	AcknowledgePushEntries *AcknowledgePushEntriesRequest `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
+}
+
 func (*UserDataCommand_RegisterDevice) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_RemoveDevice) isUserDataCommand_Command() {}
@@ -708,6 +828,22 @@ func (*UserDataCommand_DisableAuth) isUserDataCommand_Command() {}
 func (*UserDataCommand_UpdateIssuer) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_DeleteIssuer) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_UpdateUserSettings) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_EditMessage) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_DeleteMessage) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_MarkRead) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_SetPushToken) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_DeletePushToken) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_LeasePushEntries) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_AcknowledgePushEntries) isUserDataCommand_Command() {}
 
 // Internal: records that a receiver disconnected with an unacknowledged message. This counts as a
 // failed attempt only if the message is the oldest in its queue.
@@ -929,6 +1065,14 @@ type UserDataResponse struct {
 	//	*UserDataResponse_DisableAuth
 	//	*UserDataResponse_UpdateIssuer
 	//	*UserDataResponse_DeleteIssuer
+	//	*UserDataResponse_UpdateUserSettings
+	//	*UserDataResponse_EditMessage
+	//	*UserDataResponse_DeleteMessage
+	//	*UserDataResponse_MarkRead
+	//	*UserDataResponse_SetPushToken
+	//	*UserDataResponse_DeletePushToken
+	//	*UserDataResponse_LeasePushEntries
+	//	*UserDataResponse_AcknowledgePushEntries
 	Response      isUserDataResponse_Response `protobuf_oneof:"response"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1304,6 +1448,78 @@ func (x *UserDataResponse) GetDeleteIssuer() *DeleteIssuerResponse {
 	return nil
 }
 
+func (x *UserDataResponse) GetUpdateUserSettings() *UpdateUserSettingsResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_UpdateUserSettings); ok {
+			return x.UpdateUserSettings
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetEditMessage() *EditMessageResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_EditMessage); ok {
+			return x.EditMessage
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetDeleteMessage() *DeleteMessageResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_DeleteMessage); ok {
+			return x.DeleteMessage
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetMarkRead() *MarkReadResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_MarkRead); ok {
+			return x.MarkRead
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetSetPushToken() *SetPushTokenResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_SetPushToken); ok {
+			return x.SetPushToken
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetDeletePushToken() *DeletePushTokenResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_DeletePushToken); ok {
+			return x.DeletePushToken
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetLeasePushEntries() *LeasePushEntriesResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_LeasePushEntries); ok {
+			return x.LeasePushEntries
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetAcknowledgePushEntries() *AcknowledgePushEntriesResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_AcknowledgePushEntries); ok {
+			return x.AcknowledgePushEntries
+		}
+	}
+	return nil
+}
+
 type isUserDataResponse_Response interface {
 	isUserDataResponse_Response()
 }
@@ -1494,6 +1710,46 @@ type UserDataResponse_DeleteIssuer struct {
 	DeleteIssuer *DeleteIssuerResponse `protobuf:"bytes,59,opt,name=delete_issuer,json=deleteIssuer,proto3,oneof"`
 }
 
+type UserDataResponse_UpdateUserSettings struct {
+	// Result of SettingsService.UpdateUserSettings.
+	UpdateUserSettings *UpdateUserSettingsResponse `protobuf:"bytes,60,opt,name=update_user_settings,json=updateUserSettings,proto3,oneof"`
+}
+
+type UserDataResponse_EditMessage struct {
+	// Result of MessageService.EditMessage.
+	EditMessage *EditMessageResponse `protobuf:"bytes,61,opt,name=edit_message,json=editMessage,proto3,oneof"`
+}
+
+type UserDataResponse_DeleteMessage struct {
+	// Result of MessageService.DeleteMessage.
+	DeleteMessage *DeleteMessageResponse `protobuf:"bytes,62,opt,name=delete_message,json=deleteMessage,proto3,oneof"`
+}
+
+type UserDataResponse_MarkRead struct {
+	// Result of HistoryService.MarkRead.
+	MarkRead *MarkReadResponse `protobuf:"bytes,63,opt,name=mark_read,json=markRead,proto3,oneof"`
+}
+
+type UserDataResponse_SetPushToken struct {
+	// Result of PushService.SetPushToken.
+	SetPushToken *SetPushTokenResponse `protobuf:"bytes,64,opt,name=set_push_token,json=setPushToken,proto3,oneof"`
+}
+
+type UserDataResponse_DeletePushToken struct {
+	// Result of PushService.DeletePushToken.
+	DeletePushToken *DeletePushTokenResponse `protobuf:"bytes,65,opt,name=delete_push_token,json=deletePushToken,proto3,oneof"`
+}
+
+type UserDataResponse_LeasePushEntries struct {
+	// Result of PushService.LeasePushEntries.
+	LeasePushEntries *LeasePushEntriesResponse `protobuf:"bytes,66,opt,name=lease_push_entries,json=leasePushEntries,proto3,oneof"`
+}
+
+type UserDataResponse_AcknowledgePushEntries struct {
+	// Result of PushService.AcknowledgePushEntries.
+	AcknowledgePushEntries *AcknowledgePushEntriesResponse `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
+}
+
 func (*UserDataResponse_RegisterDevice) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_RemoveDevice) isUserDataResponse_Response() {}
@@ -1567,6 +1823,22 @@ func (*UserDataResponse_DisableAuth) isUserDataResponse_Response() {}
 func (*UserDataResponse_UpdateIssuer) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_DeleteIssuer) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_UpdateUserSettings) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_EditMessage) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_DeleteMessage) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_MarkRead) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_SetPushToken) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_DeletePushToken) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_LeasePushEntries) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_AcknowledgePushEntries) isUserDataResponse_Response() {}
 
 // Internal: result of FailDeliveryCommand.
 type FailDeliveryResponse struct {
@@ -1692,7 +1964,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xf8\x15\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/history.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x14kvraft/v1/push.proto\x1a\x17kvraft/v1/session.proto\x1a\x18kvraft/v1/settings.proto\"\xee\x1a\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -1740,7 +2012,15 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"enableAuth\x12B\n" +
 	"\fdisable_auth\x189 \x01(\v2\x1d.kvraft.v1.DisableAuthRequestH\x00R\vdisableAuth\x12E\n" +
 	"\rupdate_issuer\x18: \x01(\v2\x1e.kvraft.v1.UpdateIssuerRequestH\x00R\fupdateIssuer\x12E\n" +
-	"\rdelete_issuer\x18; \x01(\v2\x1e.kvraft.v1.DeleteIssuerRequestH\x00R\fdeleteIssuerB\t\n" +
+	"\rdelete_issuer\x18; \x01(\v2\x1e.kvraft.v1.DeleteIssuerRequestH\x00R\fdeleteIssuer\x12X\n" +
+	"\x14update_user_settings\x18< \x01(\v2$.kvraft.v1.UpdateUserSettingsRequestH\x00R\x12updateUserSettings\x12B\n" +
+	"\fedit_message\x18= \x01(\v2\x1d.kvraft.v1.EditMessageRequestH\x00R\veditMessage\x12H\n" +
+	"\x0edelete_message\x18> \x01(\v2\x1f.kvraft.v1.DeleteMessageRequestH\x00R\rdeleteMessage\x129\n" +
+	"\tmark_read\x18? \x01(\v2\x1a.kvraft.v1.MarkReadRequestH\x00R\bmarkRead\x12F\n" +
+	"\x0eset_push_token\x18@ \x01(\v2\x1e.kvraft.v1.SetPushTokenRequestH\x00R\fsetPushToken\x12O\n" +
+	"\x11delete_push_token\x18A \x01(\v2!.kvraft.v1.DeletePushTokenRequestH\x00R\x0fdeletePushToken\x12R\n" +
+	"\x12lease_push_entries\x18B \x01(\v2\".kvraft.v1.LeasePushEntriesRequestH\x00R\x10leasePushEntries\x12d\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntriesB\t\n" +
 	"\acommand\"|\n" +
 	"\x13FailDeliveryCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -1751,7 +2031,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xed\x15\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xeb\x1a\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -1796,7 +2076,15 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"enableAuth\x12C\n" +
 	"\fdisable_auth\x189 \x01(\v2\x1e.kvraft.v1.DisableAuthResponseH\x00R\vdisableAuth\x12F\n" +
 	"\rupdate_issuer\x18: \x01(\v2\x1f.kvraft.v1.UpdateIssuerResponseH\x00R\fupdateIssuer\x12F\n" +
-	"\rdelete_issuer\x18; \x01(\v2\x1f.kvraft.v1.DeleteIssuerResponseH\x00R\fdeleteIssuerB\n" +
+	"\rdelete_issuer\x18; \x01(\v2\x1f.kvraft.v1.DeleteIssuerResponseH\x00R\fdeleteIssuer\x12Y\n" +
+	"\x14update_user_settings\x18< \x01(\v2%.kvraft.v1.UpdateUserSettingsResponseH\x00R\x12updateUserSettings\x12C\n" +
+	"\fedit_message\x18= \x01(\v2\x1e.kvraft.v1.EditMessageResponseH\x00R\veditMessage\x12I\n" +
+	"\x0edelete_message\x18> \x01(\v2 .kvraft.v1.DeleteMessageResponseH\x00R\rdeleteMessage\x12:\n" +
+	"\tmark_read\x18? \x01(\v2\x1b.kvraft.v1.MarkReadResponseH\x00R\bmarkRead\x12G\n" +
+	"\x0eset_push_token\x18@ \x01(\v2\x1f.kvraft.v1.SetPushTokenResponseH\x00R\fsetPushToken\x12P\n" +
+	"\x11delete_push_token\x18A \x01(\v2\".kvraft.v1.DeletePushTokenResponseH\x00R\x0fdeletePushToken\x12S\n" +
+	"\x12lease_push_entries\x18B \x01(\v2#.kvraft.v1.LeasePushEntriesResponseH\x00R\x10leasePushEntries\x12e\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntriesB\n" +
 	"\n" +
 	"\bresponse\"*\n" +
 	"\x14FailDeliveryResponse\x12\x12\n" +
@@ -1819,82 +2107,98 @@ func file_kvraft_v1_user_data_proto_rawDescGZIP() []byte {
 
 var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_kvraft_v1_user_data_proto_goTypes = []any{
-	(*UserDataCommand)(nil),             // 0: kvraft.v1.UserDataCommand
-	(*FailDeliveryCommand)(nil),         // 1: kvraft.v1.FailDeliveryCommand
-	(*RecordExportCommand)(nil),         // 2: kvraft.v1.RecordExportCommand
-	(*RecordOperationCommand)(nil),      // 3: kvraft.v1.RecordOperationCommand
-	(*UserDataResponse)(nil),            // 4: kvraft.v1.UserDataResponse
-	(*FailDeliveryResponse)(nil),        // 5: kvraft.v1.FailDeliveryResponse
-	(*RecordExportResponse)(nil),        // 6: kvraft.v1.RecordExportResponse
-	(*RecordOperationResponse)(nil),     // 7: kvraft.v1.RecordOperationResponse
-	(*RegisterDeviceRequest)(nil),       // 8: kvraft.v1.RegisterDeviceRequest
-	(*RemoveDeviceRequest)(nil),         // 9: kvraft.v1.RemoveDeviceRequest
-	(*OpenSessionRequest)(nil),          // 10: kvraft.v1.OpenSessionRequest
-	(*CloseSessionRequest)(nil),         // 11: kvraft.v1.CloseSessionRequest
-	(*RevokeSessionsRequest)(nil),       // 12: kvraft.v1.RevokeSessionsRequest
-	(*UploadPrekeysRequest)(nil),        // 13: kvraft.v1.UploadPrekeysRequest
-	(*TakePrekeysRequest)(nil),          // 14: kvraft.v1.TakePrekeysRequest
-	(*UpdateContactRequest)(nil),        // 15: kvraft.v1.UpdateContactRequest
-	(*BatchUpdateContactsRequest)(nil),  // 16: kvraft.v1.BatchUpdateContactsRequest
-	(*DeleteContactRequest)(nil),        // 17: kvraft.v1.DeleteContactRequest
-	(*BlockUserRequest)(nil),            // 18: kvraft.v1.BlockUserRequest
-	(*UnblockUserRequest)(nil),          // 19: kvraft.v1.UnblockUserRequest
-	(*CreateGroupRequest)(nil),          // 20: kvraft.v1.CreateGroupRequest
-	(*UpdateGroupRequest)(nil),          // 21: kvraft.v1.UpdateGroupRequest
-	(*DeleteGroupRequest)(nil),          // 22: kvraft.v1.DeleteGroupRequest
-	(*AddGroupMembersRequest)(nil),      // 23: kvraft.v1.AddGroupMembersRequest
-	(*RemoveGroupMembersRequest)(nil),   // 24: kvraft.v1.RemoveGroupMembersRequest
-	(*SetGroupMemberRoleRequest)(nil),   // 25: kvraft.v1.SetGroupMemberRoleRequest
-	(*SendMessageRequest)(nil),          // 26: kvraft.v1.SendMessageRequest
-	(*AcknowledgeMessagesRequest)(nil),  // 27: kvraft.v1.AcknowledgeMessagesRequest
-	(*PurgeQueueRequest)(nil),           // 28: kvraft.v1.PurgeQueueRequest
-	(*RedriveDeadLettersRequest)(nil),   // 29: kvraft.v1.RedriveDeadLettersRequest
-	(*DeleteDeadLettersRequest)(nil),    // 30: kvraft.v1.DeleteDeadLettersRequest
-	(*EraseUserRequest)(nil),            // 31: kvraft.v1.EraseUserRequest
-	(*UpdateRoleRequest)(nil),           // 32: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),           // 33: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),      // 34: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),      // 35: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),          // 36: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),          // 37: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),           // 38: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),          // 39: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),         // 40: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),         // 41: kvraft.v1.DeleteIssuerRequest
-	(*RegisterDeviceResponse)(nil),      // 42: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),        // 43: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),         // 44: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),        // 45: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),      // 46: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),       // 47: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),         // 48: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),       // 49: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil), // 50: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),       // 51: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),           // 52: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),         // 53: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),         // 54: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),         // 55: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),         // 56: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),     // 57: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),  // 58: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),  // 59: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),         // 60: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil), // 61: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),          // 62: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),  // 63: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),   // 64: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),           // 65: kvraft.v1.EraseUserResponse
-	(*UpdateRoleResponse)(nil),          // 66: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),          // 67: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),     // 68: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),     // 69: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),         // 70: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),         // 71: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),          // 72: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),         // 73: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),        // 74: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),        // 75: kvraft.v1.DeleteIssuerResponse
+	(*UserDataCommand)(nil),                // 0: kvraft.v1.UserDataCommand
+	(*FailDeliveryCommand)(nil),            // 1: kvraft.v1.FailDeliveryCommand
+	(*RecordExportCommand)(nil),            // 2: kvraft.v1.RecordExportCommand
+	(*RecordOperationCommand)(nil),         // 3: kvraft.v1.RecordOperationCommand
+	(*UserDataResponse)(nil),               // 4: kvraft.v1.UserDataResponse
+	(*FailDeliveryResponse)(nil),           // 5: kvraft.v1.FailDeliveryResponse
+	(*RecordExportResponse)(nil),           // 6: kvraft.v1.RecordExportResponse
+	(*RecordOperationResponse)(nil),        // 7: kvraft.v1.RecordOperationResponse
+	(*RegisterDeviceRequest)(nil),          // 8: kvraft.v1.RegisterDeviceRequest
+	(*RemoveDeviceRequest)(nil),            // 9: kvraft.v1.RemoveDeviceRequest
+	(*OpenSessionRequest)(nil),             // 10: kvraft.v1.OpenSessionRequest
+	(*CloseSessionRequest)(nil),            // 11: kvraft.v1.CloseSessionRequest
+	(*RevokeSessionsRequest)(nil),          // 12: kvraft.v1.RevokeSessionsRequest
+	(*UploadPrekeysRequest)(nil),           // 13: kvraft.v1.UploadPrekeysRequest
+	(*TakePrekeysRequest)(nil),             // 14: kvraft.v1.TakePrekeysRequest
+	(*UpdateContactRequest)(nil),           // 15: kvraft.v1.UpdateContactRequest
+	(*BatchUpdateContactsRequest)(nil),     // 16: kvraft.v1.BatchUpdateContactsRequest
+	(*DeleteContactRequest)(nil),           // 17: kvraft.v1.DeleteContactRequest
+	(*BlockUserRequest)(nil),               // 18: kvraft.v1.BlockUserRequest
+	(*UnblockUserRequest)(nil),             // 19: kvraft.v1.UnblockUserRequest
+	(*CreateGroupRequest)(nil),             // 20: kvraft.v1.CreateGroupRequest
+	(*UpdateGroupRequest)(nil),             // 21: kvraft.v1.UpdateGroupRequest
+	(*DeleteGroupRequest)(nil),             // 22: kvraft.v1.DeleteGroupRequest
+	(*AddGroupMembersRequest)(nil),         // 23: kvraft.v1.AddGroupMembersRequest
+	(*RemoveGroupMembersRequest)(nil),      // 24: kvraft.v1.RemoveGroupMembersRequest
+	(*SetGroupMemberRoleRequest)(nil),      // 25: kvraft.v1.SetGroupMemberRoleRequest
+	(*SendMessageRequest)(nil),             // 26: kvraft.v1.SendMessageRequest
+	(*AcknowledgeMessagesRequest)(nil),     // 27: kvraft.v1.AcknowledgeMessagesRequest
+	(*PurgeQueueRequest)(nil),              // 28: kvraft.v1.PurgeQueueRequest
+	(*RedriveDeadLettersRequest)(nil),      // 29: kvraft.v1.RedriveDeadLettersRequest
+	(*DeleteDeadLettersRequest)(nil),       // 30: kvraft.v1.DeleteDeadLettersRequest
+	(*EraseUserRequest)(nil),               // 31: kvraft.v1.EraseUserRequest
+	(*UpdateRoleRequest)(nil),              // 32: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),              // 33: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),         // 34: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),         // 35: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),             // 36: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),             // 37: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),              // 38: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),             // 39: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),            // 40: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),            // 41: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),      // 42: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),             // 43: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),           // 44: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                // 45: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),            // 46: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),         // 47: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),        // 48: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),  // 49: kvraft.v1.AcknowledgePushEntriesRequest
+	(*RegisterDeviceResponse)(nil),         // 50: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),           // 51: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),            // 52: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),           // 53: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),         // 54: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),          // 55: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),            // 56: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),          // 57: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),    // 58: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),          // 59: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),              // 60: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),            // 61: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),            // 62: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),            // 63: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),            // 64: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),        // 65: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),     // 66: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),     // 67: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),            // 68: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),    // 69: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),             // 70: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),     // 71: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),      // 72: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),              // 73: kvraft.v1.EraseUserResponse
+	(*UpdateRoleResponse)(nil),             // 74: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),             // 75: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),        // 76: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),        // 77: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),            // 78: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),            // 79: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),             // 80: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),            // 81: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),           // 82: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),           // 83: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),     // 84: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),            // 85: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),          // 86: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),               // 87: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),           // 88: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),        // 89: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),       // 90: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil), // 91: kvraft.v1.AcknowledgePushEntriesResponse
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	8,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -1934,48 +2238,64 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	39, // 34: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
 	40, // 35: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
 	41, // 36: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	42, // 37: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	43, // 38: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	44, // 39: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	45, // 40: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	46, // 41: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	47, // 42: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	48, // 43: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	49, // 44: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	50, // 45: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	51, // 46: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	52, // 47: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	53, // 48: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	54, // 49: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	55, // 50: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	56, // 51: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	57, // 52: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	58, // 53: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	59, // 54: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	60, // 55: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	61, // 56: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	62, // 57: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	63, // 58: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	64, // 59: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	5,  // 60: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	65, // 61: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	6,  // 62: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	7,  // 63: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	66, // 64: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	67, // 65: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	68, // 66: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	69, // 67: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	70, // 68: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	71, // 69: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	72, // 70: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	73, // 71: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	74, // 72: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	75, // 73: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	74, // [74:74] is the sub-list for method output_type
-	74, // [74:74] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	42, // 37: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	43, // 38: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	44, // 39: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	45, // 40: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	46, // 41: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	47, // 42: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	48, // 43: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	49, // 44: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	50, // 45: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	51, // 46: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	52, // 47: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	53, // 48: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	54, // 49: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	55, // 50: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	56, // 51: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	57, // 52: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	58, // 53: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	59, // 54: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	60, // 55: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	61, // 56: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	62, // 57: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	63, // 58: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	64, // 59: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	65, // 60: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	66, // 61: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	67, // 62: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	68, // 63: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	69, // 64: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	70, // 65: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	71, // 66: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	72, // 67: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	5,  // 68: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	73, // 69: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	6,  // 70: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	7,  // 71: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	74, // 72: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	75, // 73: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	76, // 74: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	77, // 75: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	78, // 76: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	79, // 77: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	80, // 78: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	81, // 79: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	82, // 80: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	83, // 81: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	84, // 82: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	85, // 83: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	86, // 84: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	87, // 85: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	88, // 86: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	89, // 87: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	90, // 88: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	91, // 89: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	90, // [90:90] is the sub-list for method output_type
+	90, // [90:90] is the sub-list for method input_type
+	90, // [90:90] is the sub-list for extension type_name
+	90, // [90:90] is the sub-list for extension extendee
+	0,  // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -1987,10 +2307,13 @@ func file_kvraft_v1_user_data_proto_init() {
 	file_kvraft_v1_auth_proto_init()
 	file_kvraft_v1_contact_proto_init()
 	file_kvraft_v1_group_proto_init()
+	file_kvraft_v1_history_proto_init()
 	file_kvraft_v1_message_proto_init()
 	file_kvraft_v1_operation_proto_init()
 	file_kvraft_v1_prekey_proto_init()
+	file_kvraft_v1_push_proto_init()
 	file_kvraft_v1_session_proto_init()
+	file_kvraft_v1_settings_proto_init()
 	file_kvraft_v1_user_data_proto_msgTypes[0].OneofWrappers = []any{
 		(*UserDataCommand_RegisterDevice)(nil),
 		(*UserDataCommand_RemoveDevice)(nil),
@@ -2029,6 +2352,14 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_DisableAuth)(nil),
 		(*UserDataCommand_UpdateIssuer)(nil),
 		(*UserDataCommand_DeleteIssuer)(nil),
+		(*UserDataCommand_UpdateUserSettings)(nil),
+		(*UserDataCommand_EditMessage)(nil),
+		(*UserDataCommand_DeleteMessage)(nil),
+		(*UserDataCommand_MarkRead)(nil),
+		(*UserDataCommand_SetPushToken)(nil),
+		(*UserDataCommand_DeletePushToken)(nil),
+		(*UserDataCommand_LeasePushEntries)(nil),
+		(*UserDataCommand_AcknowledgePushEntries)(nil),
 	}
 	file_kvraft_v1_user_data_proto_msgTypes[4].OneofWrappers = []any{
 		(*UserDataResponse_RegisterDevice)(nil),
@@ -2068,6 +2399,14 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_DisableAuth)(nil),
 		(*UserDataResponse_UpdateIssuer)(nil),
 		(*UserDataResponse_DeleteIssuer)(nil),
+		(*UserDataResponse_UpdateUserSettings)(nil),
+		(*UserDataResponse_EditMessage)(nil),
+		(*UserDataResponse_DeleteMessage)(nil),
+		(*UserDataResponse_MarkRead)(nil),
+		(*UserDataResponse_SetPushToken)(nil),
+		(*UserDataResponse_DeletePushToken)(nil),
+		(*UserDataResponse_LeasePushEntries)(nil),
+		(*UserDataResponse_AcknowledgePushEntries)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

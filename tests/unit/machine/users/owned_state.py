@@ -14,11 +14,12 @@ from google.protobuf.message import Message
 
 from kvraft import compiled
 from kvraft.api.operations import operations
-from kvraft.machine.users import keys, letters
+from kvraft.machine.users import edit_letters, events, keys, letters, lookups
 from tests.unit.machine.plain_state import PlainState
 
 SLOT_AT = {4: 1, 5: 5, 6: 1}
 """Where the slot begins in a key, by the spaces whose rows have an owner."""
+SEAM = {module.__name__ for module in (letters, edit_letters, events, lookups)}
 
 
 class OwnedState(PlainState):
@@ -71,6 +72,6 @@ def slot_of_owner(request: Message) -> bytes | None:
 
 
 def _is_letter(frame: FrameType | None) -> bool:
-    while frame is not None and frame.f_globals["__name__"] != letters.__name__:
+    while frame is not None and frame.f_globals["__name__"] not in SEAM:
         frame = frame.f_back
     return frame is not None

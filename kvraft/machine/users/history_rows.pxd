@@ -1,0 +1,26 @@
+cimport cython
+
+cdef Py_ssize_t _THREAD_BYTES
+
+@cython.final
+cdef class Thread:
+    cdef public object last_number, last_revision, due_ms, trimmed_revision, seen_number, read_revision
+    cdef public object floor_number, cleared_revision, after_number, after_revision
+
+    cpdef floor_revision(self)
+    cpdef bytes encode(self)
+
+cpdef Thread decode_thread(bytes row)
+cpdef bytes encode_entry(number, accept_ms, kind, bytes message)
+
+@cython.final
+cdef class Place:
+    cdef public bytes owner, name
+
+    cpdef bytes thread(self)
+    cpdef bytes activity(self, revision)
+    cpdef bytes prefix(self, bytes tag)
+    cpdef bytes key(self, bytes tag, position)
+
+cpdef Place direct(str user_id, str peer_id)
+cpdef Place group_view(str user_id, str group_id)

@@ -1,0 +1,52 @@
+"""Validation of the requests of HistoryService and SettingsService. Each check raises RequestError."""
+
+from __future__ import annotations
+
+from kvraft.api.limits import HISTORY_AGE_MS_MAX, HISTORY_MESSAGES_MAX
+from kvraft.machine.users import settings
+from kvraft.rpc.rules import check_most, invalid
+from kvraft.rpc.users.checks import check_device_id, check_group_id, check_user_id
+from kvraft.rpc.users.edit_checks import check_duration, check_mask
+from kvraft.v1 import history_pb2, settings_pb2
+
+
+def check_conversation(
+    request: history_pb2.GetConversationRequest
+    | history_pb2.ListHistoryRequest
+    | history_pb2.MarkReadRequest,
+) -> None:
+    """Checks a request that names a user's conversation."""
+    check_user_id("user_id", request.user_id)
+    match request.WhichOneof("conversation"):
+        case "peer_id":
+            check_user_id("peer_id", request.peer_id)
+        case "group_id":
+            check_group_id("group_id", request.group_id)
+        case _:
+            raise invalid("conversation", "is not set; set `peer_id` or `group_id`")
+
+
+def check_mark_read(request: history_pb2.MarkReadRequest) -> None:
+    """Checks a MarkRead."""
+    check_conversation(request)
+    if not request.through_revision:
+        raise invalid("through_revision", "is 0; give the revision of the last message read")
+    if request.device_id:
+        check_device_id("device_id", request.device_id)
+
+
+def check_update_settings(request: settings_pb2.UpdateUserSettingsRequest) -> None:
+    """Checks an UpdateUserSettings."""
+    check_user_id("user_id", request.user_id)
+    check_mask("update_mask", request.update_mask, settings.FIELDS)
+    check_retention("settings.history_retention", request.settings.history_retention)
+    visibility = request.settings.presence_visibility
+    if visibility not in settings_pb2.PresenceVisibility.values():
+        raise invalid("settings.presence_visibility", f"has unknown value {visibility}")
+
+
+def check_retention(field: str, retention: settings_pb2.Retention) -> None:
+    """Checks the retention of a user or group."""
+    if retention.HasField("max_age"):
+        check_duration(f"{field}.max_age", retention.max_age, 1, HISTORY_AGE_MS_MAX // 1_000)
+    check_most(f"{field}.max_messages", retention.max_messages, HISTORY_MESSAGES_MAX)

@@ -1,0 +1,116 @@
+"""HistoryService and SettingsService: the reads of conversations and settings, on any node."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+from itertools import islice
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import PAGE_SIZE_MAX, USER_ID_BYTES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.machine.users import blocks, conversations, groups, history_rows
+from kvraft.rpc.context import Context
+from kvraft.rpc.page_tokens import unknown_token
+from kvraft.rpc.pages import PAGE_BYTES_MAX, Page
+from kvraft.rpc.rules import invalid
+from kvraft.rpc.users.checks import check_user_id
+from kvraft.rpc.users.history_requests import check_conversation
+from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.v1 import history_pb2, settings_pb2
+
+_REVISION_BYTES = 8
+_POSITION_BYTES_MAX = _REVISION_BYTES + 1 + USER_ID_BYTES_MAX
+
+
+class HistoryServicer(UserService):
+    """Serves the history of one node."""
+
+    async def ListConversations(
+        self, request: history_pb2.ListConversationsRequest, _context: Context
+    ) -> history_pb2.ListConversationsResponse:
+        check_user_id("user_id", request.user_id)
+        page = Page(request, "ListConversations", request.user_id)
+        if len(page.after) > _POSITION_BYTES_MAX:
+            raise unknown_token()
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        user_of(state, request.user_id)
+        response = history_pb2.ListConversationsResponse(header=self._header())
+        size_bytes, last = 0, b""
+        views = conversations.by_activity(state, request.user_id, page.after)
+        for examined, (position, place) in enumerate(islice(views, PAGE_SIZE_MAX + 1)):
+            if (
+                len(response.conversations) == page.size
+                or size_bytes > PAGE_BYTES_MAX
+                or examined == PAGE_SIZE_MAX
+            ):
+                response.next_page_token = page.token(response.header.revision, last)
+                break
+            last = position
+            if (conversation := conversations.find(state, place)) is not None:
+                response.conversations.append(conversation.summary())
+                size_bytes += response.conversations[-1].ByteSize()
+        return response
+
+    async def GetConversation(
+        self, request: history_pb2.GetConversationRequest, _context: Context
+    ) -> history_pb2.GetConversationResponse:
+        check_conversation(request)
+        user_id, group_id = request.user_id, request.group_id
+        state = await self._fresh(request.consistency, request.min_revision)
+        user_of(state, user_id)
+        conversation = conversations.find(state, history_rows.view_of(user_id, request.peer_id, group_id))
+        if conversation is None:
+            raise RequestError.of(Reason.CONVERSATION_NOT_FOUND)
+        response = history_pb2.GetConversationResponse(
+            header=self._header(), conversation=conversation.summary()
+        )
+        if not group_id or groups.member(state, group_id, user_id) is not None:
+            for reader_id, revision in conversation.markers():
+                if reader_id != user_id and not (group_id and blocks.is_between(state, user_id, reader_id)):
+                    response.read_markers.add(user_id=reader_id, read_revision=revision)
+        return response
+
+    async def ListHistory(
+        self, request: history_pb2.ListHistoryRequest, _context: Context
+    ) -> history_pb2.ListHistoryResponse:
+        check_conversation(request)
+        if request.direction not in history_pb2.HistoryDirection.values():
+            raise invalid("direction", f"has unknown value {request.direction}")
+        is_forward = request.direction == history_pb2.HISTORY_DIRECTION_FORWARD
+        names = request.user_id, request.peer_id, request.group_id
+        page = Page(request, "ListHistory", *names, str(is_forward))
+        if len(page.after) not in (0, _REVISION_BYTES):
+            raise unknown_token()
+        start = int.from_bytes(page.after) or request.from_revision
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        user_of(state, request.user_id)
+        header = self._header()
+        conversation = conversations.find(state, history_rows.view_of(*names))
+        if conversation is None:
+            return history_pb2.ListHistoryResponse(header=header)
+        if is_forward:
+            entries = conversation.entries(start)
+        else:
+            entries = conversation.entries(0, start - 1 if start else None, reverse=True)
+        found, token = page.take(
+            entries,
+            header.revision,
+            size_of=lambda entry: len(entry.message),
+            last_of=lambda entry: entry.revision.to_bytes(_REVISION_BYTES),
+        )
+        return history_pb2.ListHistoryResponse(
+            header=header, entries=map(conversations.shown, found), next_page_token=token
+        )
+
+
+class SettingsServicer(UserService):
+    """Serves the user settings of one node."""
+
+    async def GetUserSettings(
+        self, request: settings_pb2.GetUserSettingsRequest, _context: Context
+    ) -> settings_pb2.GetUserSettingsResponse:
+        check_user_id("user_id", request.user_id)
+        state = await self._fresh(request.consistency, request.min_revision)
+        user = user_of(state, request.user_id)
+        return settings_pb2.GetUserSettingsResponse(header=self._header(), settings=user.settings)

@@ -1,0 +1,73 @@
+"""PushService: push tokens, and long polling of the push feed, on any node."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from google.protobuf.message import Message
+
+from kvraft.api import errors
+from kvraft.machine.users import push_feed
+from kvraft.node.serving import Serving
+from kvraft.rpc.context import Context
+from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.meters import idle
+from kvraft.rpc.users.checks import check_device_id, check_user_id
+from kvraft.rpc.users.push_requests import check_lease
+from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.v1 import push_pb2
+
+POLL_S = 0.05
+"""How often a waiting call reads the local feed. Polling keeps wake-ups out of the send path."""
+
+
+class PushServicer(UserService):
+    """Serves the push feed of one node."""
+
+    def __init__(
+        self, node: Serving, headers: ResponseHeaders, write: Callable[[Message], Awaitable[Any]]
+    ) -> None:
+        """`write` serves requests that are one command of the log."""
+        super().__init__(node, headers)
+        self._write = write
+
+    async def ListPushTokens(
+        self, request: push_pb2.ListPushTokensRequest, _context: Context
+    ) -> push_pb2.ListPushTokensResponse:
+        check_user_id("user_id", request.user_id)
+        if request.device_id:
+            check_device_id("device_id", request.device_id)
+        state = await self._fresh(request.consistency, request.min_revision)
+        user_of(state, request.user_id)
+        response = push_pb2.ListPushTokensResponse(header=self._header())
+        for device_id, row in push_feed.of_user(state, request.user_id):
+            if request.device_id in ("", device_id):
+                response.tokens.add(device_id=device_id, token=row.token, pending=bool(row.create_ms))
+        return response
+
+    async def LeasePushEntries(
+        self, request: push_pb2.LeasePushEntriesRequest, _context: Context
+    ) -> push_pb2.LeasePushEntriesResponse:
+        check_lease(request)
+        loop = asyncio.get_running_loop()
+        ends_at_s = loop.time() + request.wait.ToMilliseconds() / 1_000
+        is_numbered = request.HasField("request_id")
+        await self._node.fresh()
+        while True:
+            is_over = loop.time() >= ends_at_s
+            # An idle worker writes nothing, unless it may be retrying a request that has a stored response.
+            if next(push_feed.ready(self._node.state), None) is not None or (is_over and is_numbered):
+                response: push_pb2.LeasePushEntriesResponse = await self._write(request)
+                # A request ID can be used once, even if another worker was faster.
+                if response.entries or is_over or is_numbered:
+                    return response
+            elif is_over:
+                return push_pb2.LeasePushEntriesResponse(header=self._header())
+            with idle():
+                await asyncio.sleep(POLL_S)
+            if self._node.is_stopping:
+                raise errors.shutting_down()
