@@ -74,6 +74,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     revocations.record(space, user_id, {"": found[0].revoke_time_ms, **revoked_ms})
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
     space.touched.erased = space.revision
+    space.touched.visibility[user_id] = None
     return admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
 
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users import keys
 from kvraft.machine.users.rows import find_user
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import settings_pb2
 
 
 class Presence(NamedTuple):
@@ -23,11 +25,22 @@ _UNSEEN = Presence(online=False)
 
 
 def presence(state: StateReader, user_id: str, viewer_id: str) -> Presence:
-    """Returns what a viewer may know of a user: whoever is blocked, in whatever scope, sees somebody who was
-    never there."""
-    if state.get(keys.blocked_key(user_id, viewer_id)) is not None:
+    """Returns a user's presence for a viewer. A hidden user looks the same as one who does not exist."""
+    found = find_user(state, user_id)
+    if found is None or not _is_visible(state, user_id, found[0], viewer_id):
         return _UNSEEN
     for _ in state.scan(*keys.of_user_range(user_id, b"s")):
         return Presence(online=True)
-    found = find_user(state, user_id)
-    return _UNSEEN if found is None else Presence(online=False, last_seen_day_ms=found[0].last_seen_day_ms)
+    return Presence(online=False, last_seen_day_ms=found[0].last_seen_day_ms)
+
+
+def _is_visible(state: StateReader, user_id: str, user: row_pb2.UserRow, viewer_id: str) -> bool:
+    """A command that can change the result must add the user to `Touched.visibility`."""
+    if viewer_id == user_id:
+        return True
+    if user.blocked and state.get(keys.blocked_key(user_id, viewer_id)) is not None:
+        return False
+    visibility = user.settings.presence_visibility
+    if visibility == settings_pb2.PRESENCE_VISIBILITY_CONTACTS:
+        return state.get(keys.contact_key(user_id, viewer_id)) is not None
+    return visibility != settings_pb2.PRESENCE_VISIBILITY_NOBODY

@@ -39,6 +39,7 @@ def update(space: UserSpace, request: settings_pb2.UpdateUserSettingsRequest) ->
             retention.recheck(space, history_rows.place_of(row_key))
             yield 0
     space.put(keys.user_key(request.user_id), row, previous)
+    space.touched.visibility[request.user_id] = None
     return settings_pb2.UpdateUserSettingsResponse(settings=user.settings)
 
 
