@@ -38,7 +38,7 @@ def _is_visible(state: StateReader, user_id: str, user: row_pb2.UserRow, viewer_
     """A command that can change the result must add the user to `Touched.visibility`."""
     if viewer_id == user_id:
         return True
-    if user.blocked and state.get(keys.blocked_key(user_id, viewer_id)) is not None:
+    if state.get(keys.blocked_key(user_id, viewer_id)) is not None:
         return False
     visibility = user.settings.presence_visibility
     if visibility == settings_pb2.PRESENCE_VISIBILITY_CONTACTS:
