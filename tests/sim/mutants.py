@@ -59,6 +59,7 @@ from kvraft.storage.state.history import HistoryFlush, Revision
 from kvraft.storage.state.store import LayeredState, LayeredView
 from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
+from tests.sim.chat.mutants import CHAT_MUTANTS
 from tests.sim.disk import SimulatedDisk
 from tests.sim.leases.mutants import LEASE_MUTANTS
 from tests.sim.mail.mutants import MAIL_MUTANTS
@@ -564,7 +565,7 @@ MUTANTS = (
     Mutant("one clock decides", _one_clock_decides),
     Mutant("leader without room keeps leading", _leader_without_room_keeps_leading),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in MEMBERSHIP_MUTANTS),
-    *(Mutant(name, apply, Kind.MAIL) for name, apply in MAIL_MUTANTS),
+    *(Mutant(name, apply, Kind.MAIL) for name, apply in (*MAIL_MUTANTS, *CHAT_MUTANTS)),
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),
 )
 
@@ -594,6 +595,8 @@ def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = SEEDS_MAX) -> C
 CHECKERS = {
     "checker.py": "mail",
     "feature_probe.py": "feature levels",
+    "chatter.py": "chat and the log",
+    "chat_model.py": "history and push",
     "guest.py": "rights",
     "lifetimes.py": "owners of leases",
     "model.py": "leases and the log",

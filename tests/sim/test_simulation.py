@@ -29,6 +29,7 @@ def test_clusters_keep_their_promises() -> None:
         "log write",
         "watch event",
         "message delivered",
+        "chat command",
         "lease ended",
     } <= happened.keys()
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from kvraft.machine.users import keys, queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
+from tests.sim.chat.commands import DEVICES as CHAT_DEVICES
 from tests.sim.history import Violation
 from tests.sim.mail.people import USERS
 from tests.sim.mail.story import Device, Given, Sending, Story
@@ -242,6 +243,9 @@ def check_state(state: StateReader) -> dict[Device, set[str]]:
             if len(row_key) > len(prefix) + 8:
                 body_id = int.from_bytes(row_key[len(prefix) : len(prefix) + 8], "big")
                 counted[owner, body_id] = int.from_bytes(row, "big")
+    for device in CHAT_DEVICES:
+        entries = (queued.entry for queued in queues.live_after(state, *device, 0, 0))
+        referred.update(("", entry.body_id) for entry in entries if entry.body_id and not entry.body_owner)
     if counted != referred:
         raise Violation(f"shared bodies are referred to {dict(referred)}, and say {dict(counted)}")
     return dead

@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable
 
 from kvraft.machine.users import queues
+from tests.sim.chat.chatter import Chatter
 from tests.sim.history import Violation
 from tests.sim.host import World
 from tests.sim.laws import Journal
@@ -39,6 +40,7 @@ class MailWorkload:
         ]
         self._guest = Guest(world, stream("guest"))
         self._probe = FeatureProbe(world, stream("features"))
+        self._chatter = Chatter(world, stream("chat"))
         self._moods = Moods(world, self._story, stream("moods"))
         self._receivers = [
             Receiver(device, world, self._story, stream(f"device {device}")) for device in DEVICES
@@ -49,7 +51,7 @@ class MailWorkload:
         return len(self._story.sendings)
 
     def stop(self) -> None:
-        for actor in (*self._senders, self._guest, self._probe, self._moods, *self._receivers):
+        for actor in (*self._senders, self._guest, self._probe, self._chatter, self._moods, *self._receivers):
             actor.is_stopped = True
         for sender in self._senders:
             self._world.timeline.after(GOODBYE_US, sender.say_goodbye)
@@ -74,3 +76,4 @@ class MailWorkload:
         self._guest.check()
         self._probe.check(journal)
         check_story(self._story, check_state(replica.state))
+        self._chatter.check(journal)

@@ -33,7 +33,7 @@ class UserStore:
         """An entry of one command."""
         group = command_pb2.CommandGroup(origin_id=1, group_id=7, commands=[command.SerializeToString()])
         batch = command_pb2.CommandBatch(version=BATCH_VERSION, time_ms=self.now_ms, groups=[group])
-        (applied,) = self.machine.apply(batch.SerializeToString(), TERM, self.level)
+        (applied,) = filter(None, self.machine.apply(batch.SerializeToString(), TERM, self.level))
         (answer,) = applied.answers
         return answer
 

@@ -1,0 +1,7 @@
+"""History, unread counts, edits and the push feed in the simulator.
+
+commands    random commands of users, devices and push workers
+chat_model  the expected history, unread counts and notifications, compared with a state after each command
+chatter     submits the commands during a run, and replays the committed log against the model
+mutants     known bugs that the model must detect
+"""
