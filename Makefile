@@ -291,6 +291,10 @@ bench-cpu: install ## Measure the CPU time of each stage of put, send, deliver a
 	$(BIN)/python -m bench.cpu
 	KVRAFT_PURE_PYTHON=1 $(BIN)/python -m bench.cpu
 
+.PHONY: bench-media
+bench-media: install ## Measure the throughput and peak memory of a 100 MB upload and download (S3 needs seaweedfs)
+	$(BIN)/python -m bench.media
+
 .PHONY: bench-hostile
 bench-hostile: install ## Measure the effect of request floods on a node and its other clients
 	$(BIN)/python -m tests.hostile

@@ -8,6 +8,8 @@ cost            `make bench-cost`: processor time, system calls and bytes of eac
 cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
 failover        `make bench-failover`: from the death of a leader to the next write
 flush           `make bench-flush`: a put while the state is written to its files
+media           `make bench-media`: throughput and peak memory of a large upload and download
+seaweed         an S3-compatible server for it
 scale           `make scale`: what grows with the number of users
 results         what `peers` and `cost` found, for each release
 python_load     the load of a program that uses the Python library

@@ -19,6 +19,7 @@ Modules:
     client                   the Python client library
     machine                  the deterministic state machine
     backup                   the backup file format
+    media                    the object store for media files
     wire                     gRPC server options and status codes
     transport                gRPC in the event loop, on libnghttp2
     storage                  the write-ahead log and the LMDB state

@@ -10,6 +10,7 @@ Modules:
     authorization  request metadata that carries credentials
     addresses      parsing and checking network addresses
     invitation     the value with which a new node joins a cluster
+    media_uris     the URIs of media files
     digest         row hashes and the state digest
     text_files     encodings, line endings and letter case of users' files
     copyable       exceptions that can be pickled

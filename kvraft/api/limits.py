@@ -85,6 +85,19 @@ PREKEY_ALGORITHMS_MAX = 4
 PREKEYS_TAKEN_MAX = 5
 """Maximum times per hour that one user receives one-time prekeys of a given device."""
 
+# --- Media ---
+
+MEDIA_ID_BYTES_MAX = 64
+"""Maximum size of a media ID."""
+MEDIA_BYTES_MAX = 64 << 30
+"""Highest value of `media_file_bytes_max`, the maximum file size."""
+MEDIA_CHUNK_BYTES_MAX = 1 << 20
+"""Maximum content in one request of an upload."""
+MEDIA_FILES_MAX = 10_000
+"""Maximum files and unfinished uploads per user."""
+MEDIA_REFERENCES_MAX = 1_000
+"""Maximum messages that reference one file. A group message counts once."""
+
 # --- Messages ---
 
 PAYLOAD_BYTES_MAX = 64 << 10

@@ -332,6 +332,49 @@ class Reason(ReasonRow):
         "RESOURCE_EXHAUSTED", f"a user would be in more than {limits.GROUPS_MAX:,} groups", number=47
     )
 
+    # --- media ----------------------------------------------------------------------------------
+
+    MEDIA_NOT_FOUND = _row("NOT_FOUND", "the file does not exist or is not shared with this user", number=150)
+    MEDIA_ID_REUSED = _row(
+        "ALREADY_EXISTS", "the media ID is in use for another file", "use a new ID", number=151
+    )
+    MEDIA_QUOTA_EXCEEDED = _row(
+        "RESOURCE_EXHAUSTED",
+        f"the user's files would exceed the media quota or the limit of {limits.MEDIA_FILES_MAX:,} files",
+        "delete some first; `ListMedia` returns the usage and quota",
+        number=152,
+    )
+    MEDIA_UPLOAD_ABORTED = _row(
+        "ABORTED", "the upload stalled, was deleted or was replaced by a retry", "upload again", number=153
+    )
+    MEDIA_REF_MISMATCH = _row("INVALID_ARGUMENT", "`message.media` has a wrong size or SHA-256", number=154)
+    TOO_MANY_MEDIA_REFERENCES = _row(
+        "RESOURCE_EXHAUSTED",
+        f"limit of {limits.MEDIA_REFERENCES_MAX:,} messages per file reached",
+        "upload a copy",
+        number=155,
+    )
+    MEDIA_TOO_LARGE = _row("INVALID_ARGUMENT", "the file exceeds the node's `media_file_bytes_max`")
+    MEDIA_SIZE_MISMATCH = _row("INVALID_ARGUMENT", "the content is shorter or longer than declared")
+    MEDIA_CHECKSUM_MISMATCH = _row("INVALID_ARGUMENT", "the content does not match the declared SHA-256")
+    MEDIA_LOST = _row(
+        "FAILED_PRECONDITION",
+        "the file's content is missing from the media store or damaged",
+        "restore the media store, or delete the file and upload it again",
+    )
+    MEDIA_STORE_UNAVAILABLE = _row(
+        "UNAVAILABLE",
+        "the media store cannot be reached or has refused a request",
+        "retry, and if the error persists see the node's log",
+        action="repeat elsewhere",
+        retry_after_ms=1_000,
+    )
+    MEDIA_STORE_MISCONFIGURED = _row(
+        "FAILED_PRECONDITION",
+        "this node has no media store, or one that the cluster does not own",
+        "see docs/operating/media-store.md",
+    )
+
     # --- rights ---------------------------------------------------------------------------------
 
     CREDENTIALS_MISSING = _row(

@@ -85,6 +85,21 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "backup_command": "Command to run for each new backup or changed erasure list, with the file's "
         "path as its last argument.",
     },
+    "Media": {
+        "media_store": "Store for media files, shared by all nodes: a directory or s3://BUCKET[/PREFIX] "
+        "(default: `media` in the data directory, which accepts uploads only in a cluster of one node).",
+        "media_s3_endpoint": "URL of an S3-compatible server (default: Amazon S3). Credentials come from "
+        "the standard AWS environment variables.",
+        "media_s3_region": "Region of the S3 bucket (default: AWS_REGION, or else us-east-1).",
+        "media_file_bytes_max": "Maximum size of a media file in bytes.",
+        "media_quota_bytes": "Maximum total size of one user's media files in bytes (0: no quota).",
+        "media_lifetime_ms": "Default and maximum lifetime of a media file, in milliseconds (0: unlimited).",
+        "media_unattached_ms": "Time in milliseconds after which a media file that no message references "
+        "is deleted.",
+        "media_upload_timeout_ms": "Abort an upload that delivers less than 64 KiB in this many "
+        "milliseconds.",
+        "media_uploads_max": "Maximum concurrent uploads on this node. Each buffers up to 4 MiB.",
+    },
     "Monitoring": {
         "ops_address": "HTTP listen address for metrics and health probes (default: disabled).",
         "slow_call_ms": "Log calls slower than this many milliseconds, with a latency breakdown.",

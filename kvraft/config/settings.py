@@ -22,6 +22,7 @@ from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.retention import Retention
 from kvraft.config.values import FORMER_KEYS, KEYS, ConfigError, did_you_mean
+from kvraft.media.settings import S3_SCHEME, MediaSettings
 from kvraft.node.settings import NodeSettings
 from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.raft.settings import Settings
@@ -82,6 +83,16 @@ class ServerConfig:
     backup_key_file: Path | None = None
     backup_command: str = ""
     """Is run with the path of each new backup behind it."""
+    media_store: str = ""
+    """An absolute directory or an S3 URL; empty: `media` in the data directory, for a cluster of one node."""
+    media_s3_endpoint: str | None = None
+    media_s3_region: str | None = None
+    media_file_bytes_max: int = MediaSettings().file_bytes_max
+    media_quota_bytes: int = MediaSettings().quota_bytes
+    media_lifetime_ms: int = MediaSettings().lifetime_ms
+    media_unattached_ms: int = MediaSettings().unattached_ms
+    media_upload_timeout_ms: int = MediaSettings().upload_timeout_ms
+    media_uploads_max: int = MediaSettings().uploads_max
     ops_address: str | None = None
     """Where metrics and health are served by HTTP; None: nowhere."""
     slow_call_ms: int = 500
@@ -110,6 +121,23 @@ class ServerConfig:
         if self.backup_directory is None:
             return None
         return self.backup_keep.longest(timedelta(milliseconds=self.backup_interval_ms))
+
+    @property
+    def media(self) -> MediaSettings:
+        """The settings of the media store."""
+        return MediaSettings(
+            location=self.media_store or str(self.data_dir / "media"),
+            is_private=not self.media_store,
+            s3_endpoint=self.media_s3_endpoint,
+            s3_region=self.media_s3_region,
+            file_bytes_max=self.media_file_bytes_max,
+            quota_bytes=self.media_quota_bytes,
+            lifetime_ms=self.media_lifetime_ms,
+            unattached_ms=self.media_unattached_ms,
+            upload_timeout_ms=self.media_upload_timeout_ms,
+            uploads_max=self.media_uploads_max,
+            disk_reserve_bytes=self.disk_reserve_bytes,
+        )
 
     @property
     def transport_flags(self) -> list[str]:
@@ -269,6 +297,9 @@ class _Found:
         config = ServerConfig(**values)
         self._check_timing(config)
         self._check_links(config)
+        for key in ("media_s3_endpoint", "media_s3_region"):
+            if key in values and not config.media_store.startswith(S3_SCHEME):
+                self._refuse(key, "is set, but media_store is not an s3:// URL")
         if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
             self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
         if config.transport == "nghttp2" and why_unavailable():

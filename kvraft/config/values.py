@@ -15,7 +15,7 @@ from typing import Any, get_args
 from kvraft.api import text_files
 from kvraft.api.addresses import MemberAddresses, parse_address
 from kvraft.api.invitation import Invitation
-from kvraft.api.limits import LEASE_TTL_MS_MAX
+from kvraft.api.limits import LEASE_TTL_MS_MAX, MEDIA_BYTES_MAX
 from kvraft.backup.retention import Retention
 from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.wire.transports import TransportSetting
@@ -83,6 +83,14 @@ def read_directory(value: object) -> Path:
         return Path(value).expanduser().absolute()
     except RuntimeError:
         raise ValueError(f"{value}: there is no such user") from None
+
+
+def _read_media_store(value: object) -> str:
+    if not isinstance(value, str) or "://" not in value:
+        return str(read_directory(value))
+    if re.fullmatch(r"s3://[\w.-]{3,63}(/[\w-][\w.-]*)*/?", value, re.ASCII) is None:
+        raise ValueError(value)
+    return value
 
 
 def _read_socket(value: object) -> Path:
@@ -225,6 +233,17 @@ KEYS: Mapping[str, ValueKind] = {
     ),
     "backup_key_file": ValueKind("the path of a file", "FILE", _read_file_path, _read_file_path),
     "backup_command": ValueKind("a command", "COMMAND", _read_command, _read_command),
+    "media_store": ValueKind(
+        "the path of a directory, or s3://BUCKET[/PREFIX]", "LOCATION", _read_media_store, _read_media_store
+    ),
+    "media_s3_endpoint": _text(r"https?://[^\s/@]+(/\S*)?", "URL", "an http or https URL"),
+    "media_s3_region": _text(r"[A-Za-z0-9_-]{1,64}", "NAME", "the name of a region, such as eu-west-1"),
+    "media_file_bytes_max": _whole_number(1, MEDIA_BYTES_MAX, _BYTES),
+    "media_quota_bytes": _whole_number(0, 1 << 50, _BYTES),
+    "media_lifetime_ms": _whole_number(0, 100 * LEASE_TTL_MS_MAX, _MILLISECONDS),
+    "media_unattached_ms": _whole_number(1_000, LEASE_TTL_MS_MAX, _MILLISECONDS),
+    "media_upload_timeout_ms": _whole_number(500, 3_600_000, _MILLISECONDS),
+    "media_uploads_max": _whole_number(1, 10_000, ""),
     "ops_address": _ADDRESS,
     "slow_call_ms": _whole_number(1, 3_600_000, _MILLISECONDS),
     "tracing_endpoint": _text(r"https?://[^\s/]+(/\S*)?", "URL", "an http or https URL"),

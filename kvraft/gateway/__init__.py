@@ -14,6 +14,9 @@ It is stateless and has no permissions of its own: each client's credentials are
     reader_sessions  sessions for devices that read over SSE
     presence         presence subscriptions that fail over
     sockets          message delivery, acknowledgement and presence over WebSocket
+    media_upload     streamed uploads of media files
+    media_download   ranged downloads of media files
+    media_headers    digests, ranges and security headers for both
     tickets          credentials for EventSource
     identity         the subject of a token and the origin of a page
     open_streams     tracks open streams for graceful shutdown

@@ -107,6 +107,15 @@ http:
     - {selector: kvraft.v1.PrekeyService.TakePrekeys, post: "/v1/users/{user_id}/prekeys:take", body: "*"}
     - {selector: kvraft.v1.PrekeyService.CountPrekeys, get: "/v1/users/{user_id}/prekeys"}
 
+    # Media files. `data` is streamed as raw bytes.
+    - {selector: kvraft.v1.MediaService.UploadMedia, post: "/v1/users/{user_id}/media", body: data}
+    - {selector: kvraft.v1.MediaService.ListMedia, get: "/v1/users/{user_id}/media"}
+    - {selector: kvraft.v1.MediaService.GetMedia, get: "/v1/users/{user_id}/media/{media_id}"}
+    - selector: kvraft.v1.MediaService.DownloadMedia
+      get: "/v1/users/{user_id}/media/{media_id}/content"
+      response_body: data
+    - {selector: kvraft.v1.MediaService.DeleteMedia, delete: "/v1/users/{user_id}/media/{media_id}"}
+
     # User export and erasure, and caller identity.
     - {selector: kvraft.v1.AdminService.ExportUser, get: "/v1/users/{user_id}:export", response_body: lines}
     - {selector: kvraft.v1.AdminService.EraseUser, delete: "/v1/users/{user_id}"}

@@ -19,7 +19,15 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from kvraft.api.operations import names_of_rpcs
 from kvraft.client.errors import KvraftError
-from kvraft.gateway import conditions, connect, reader_sessions, streams, transcoding
+from kvraft.gateway import (
+    conditions,
+    connect,
+    media_download,
+    media_upload,
+    reader_sessions,
+    streams,
+    transcoding,
+)
 from kvraft.gateway.calls import Call, Shared
 from kvraft.gateway.grpc_frames import media_type_of
 from kvraft.gateway.metrics import METHOD
@@ -32,7 +40,7 @@ from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import invalid, is_cheap_json, off_loop
 from kvraft.proxy.problems import TYPE, Problem, problem_of, stopping
 from kvraft.proxy.web import is_foreign
-from kvraft.v1 import kv_pb2, message_pb2, session_pb2
+from kvraft.v1 import kv_pb2, media_pb2, message_pb2, session_pb2
 
 LINES = "application/x-ndjson"
 _PROTOCOLS = (
@@ -65,6 +73,8 @@ class Rest:
             raise
         except Exception as error:  # noqa: BLE001 - `problem_of` hides and logs unexpected errors
             response = _told(problem_of(error)) if rpc is None else connect.error_response(error)
+        if scope.get(METHOD) == "UploadMedia":
+            response = media_upload.discarding_body(response)
         await response(scope, receive, send)
 
     async def _answer(self, request: Request, upload: Upload) -> ASGIApp:
@@ -86,7 +96,12 @@ class Rest:
         async def parse(body: bytes) -> Message:
             return transcode(body) if is_opaque or is_cheap_json(body) else await off_loop(transcode, body)
 
-        asked = await call.admit(await call.read_http(is_opaque=is_opaque), parse)
+        is_streamed = route.method.client_streaming
+        asked = await call.admit(b"" if is_streamed else await call.read_http(is_opaque=is_opaque), parse)
+        if isinstance(asked, media_pb2.UploadMediaRequest):
+            return await media_upload.upload(call.caller, asked, request)
+        if isinstance(asked, media_pb2.DownloadMediaRequest):
+            return await media_download.download(call.caller, asked, request)
         if is_event_stream or isinstance(asked, session_pb2.WatchPresenceRequest):
             events, quiet_s = _events(call.caller, route, asked, request), None
             is_online = self._sse_online if online is None else online
@@ -221,5 +236,5 @@ def let_in(origins: Sequence[str], app: ASGIApp) -> ASGIApp:
         allow_credentials="*" not in origins,
         allow_methods=["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH"],
         allow_headers=["*"],  # the origin is trusted, and tracing and HTTP libraries add their own
-        expose_headers=["ETag", "Retry-After", "WWW-Authenticate"],
+        expose_headers=["Accept-Ranges", "Content-Range", "ETag", "Retry-After", "WWW-Authenticate"],
     )

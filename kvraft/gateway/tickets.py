@@ -1,12 +1,13 @@
-"""Credentials for `EventSource`, which cannot send an Authorization header.
+"""Credentials for `EventSource` and media elements, which cannot send an Authorization header.
 
     POST /v1/tickets[?path=P]               stores the bearer token in an HttpOnly cookie; returns a ticket
-    GET /v1/...?ticket=T                    an event stream, authenticated by the cookie that T names
+    GET /v1/...?ticket=T                    an event stream or file, authenticated by the cookie that T names
     DELETE /v1/tickets?ticket=T[&path=P]    deletes the cookie
 
 A ticket only names a cookie, so it is harmless in URLs and logs, and gateways need no state or shared secret.
 It depends on the token's subject, not on the token: a refresh replaces the cookie and the URL stays valid.
-The cookie authenticates nothing but event streams, whose only side effect is a session (`reader_sessions`).
+The cookie authenticates nothing but media downloads, which are read-only, and event streams, whose only side
+effect is a session (`reader_sessions`).
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from kvraft.api.authorization import header_of
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated
+from kvraft.gateway import media_download
 from kvraft.gateway.calls import token_of
 from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
 from kvraft.gateway.metrics import METHOD
@@ -42,7 +44,7 @@ _CHUNK_CHARACTERS = 3_800
 _CHUNKS_MAX = 4
 _TICKET = re.compile(r"[0-9a-f]{24}")
 _COOKIE_PATH = re.compile(r"/[!-:<=>@-~]{0,1000}")
-_STREAMED = ("PullMessages", "Range", "Get", "WatchPresence")
+_STREAMED = ("PullMessages", "Range", "Get", "WatchPresence", "DownloadMedia")
 
 
 class Tickets:
@@ -104,8 +106,12 @@ class Tickets:
 
     def _redeem(self, request: Request) -> None:
         """Replaces the request's ticket with the token in its cookie. Raises Problem, KvraftError."""
-        if request.method not in ("GET", "HEAD") or EVENTS not in request.headers.get("accept", ""):
-            raise _missing("a ticket is valid only for event streams; send an Authorization header instead")
+        is_download = media_download.PATH.fullmatch(request.scope["raw_path"].decode("latin-1"))
+        is_covered = is_download or EVENTS in request.headers.get("accept", "")
+        if request.method not in ("GET", "HEAD") or not is_covered:
+            raise _missing(
+                "a ticket is valid only for event streams and media downloads; send an Authorization header"
+            )
         self._check_origin(request)
         names = _cookie_names(_ticket_in(request))
         token = unquote("".join(request.cookies.get(name, "") for name in names))

@@ -81,6 +81,7 @@ def start_node(
 ) -> subprocess.Popen[bytes]:
     """Starts a node with its data in `directory`/node*i* and its log appended to `directory`/node*i*.log.
 
+    All nodes share the media store `directory`/media, unless `flags` name another.
     It stops when this process is gone, and with it the pipe that is the node's stdin.
     """
     command = serve_command(
@@ -89,8 +90,9 @@ def start_node(
         data_directory=directory / f"node{node_id}",
         members=members,
     )
+    shared = f"--media-store={directory / 'media'}"
     with log_path(directory, node_id).open("ab") as log:
-        return _start([*command, "--stop-at-eof", *flags], log, environment())
+        return _start([*command, "--stop-at-eof", shared, *flags], log, environment())
 
 
 def start_gateway(

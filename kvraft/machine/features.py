@@ -20,3 +20,5 @@ BLOCKED_INVITATIONS = 2
 """A user is not added to a group by someone they have blocked."""
 MESSENGER_OPTIONS = 2
 """Sends, groups and roles accept the fields for history, sender copies, events and the push feed."""
+MEDIA = 2
+"""A message with a `kvraft://media/` URI needs access to that file, and shares it with the recipients."""

@@ -13,6 +13,7 @@ that never was:
 - One-time prekeys go: what is in here may have been taken since. Devices upload others.
 - JWTs issued so far are refused: any of them may have been revoked since.
 - Leases end, with their keys and sessions: whoever held one may have lost it to somebody else.
+- The media store is read-only until it is adopted: the old cluster may still be using it.
 - Registered clients are forgotten with their answers: a number may have been answered that is not in here.
 """
 
@@ -24,7 +25,7 @@ from kvraft.machine import features, keys, lease_commands
 from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import keys as user_keys
-from kvraft.machine.users import prekeys, revocations, sequences
+from kvraft.machine.users import media, prekeys, revocations, sequences
 from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.machine.users.rows import find_user, users_after
 from kvraft.machine.users.space import Touched, UserSpace
@@ -39,6 +40,7 @@ def begin_anew(state: StateTransaction, revision: int, now_ms: int) -> None:
     users = UserSpace(KvSpace(state, revision), now_ms, Touched(), features.LATEST)
     sequences.raise_floor(users, revision)
     revocations.after_restore(users)
+    media.after_restore(users)
     lease_commands.end_all(users)
     for row_key, row in _clients(state):
         state.delete(row_key, row)

@@ -8,6 +8,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
+from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
 from kvraft.rpc.auditing import Auditor
 from kvraft.rpc.auth_service import AuthServicer
@@ -26,6 +27,7 @@ from kvraft.rpc.users.admin_service import AdminServicer
 from kvraft.rpc.users.contact_service import ContactServicer
 from kvraft.rpc.users.group_service import GroupServicer
 from kvraft.rpc.users.history_service import HistoryServicer, SettingsServicer
+from kvraft.rpc.users.media_service import MediaServicer
 from kvraft.rpc.users.message_service import MessageServicer
 from kvraft.rpc.users.prekey_service import PrekeyServicer
 from kvraft.rpc.users.push_service import PushServicer
@@ -46,6 +48,7 @@ class ClientPort:
         headers: ResponseHeaders,
         cluster: ClusterServicer,
         backups_kept: timedelta | None = None,
+        media: MediaSettings | None = None,
         reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         """Adds them; the server is not started yet. `backups_kept`: how long backups are kept that the
@@ -64,6 +67,7 @@ class ClientPort:
         """Where its calls enter."""
         self.gate.calls.state = lambda: node.state
         writes = Writes(node, headers)
+        self.media = MediaServicer(node, headers, media or MediaSettings(), reader_timeout_s=reader_timeout_s)
         rooms: dict[str, object] = {
             "KvService": KvServicer(node, headers, reader_timeout_s=reader_timeout_s),
             "ClientService": ClientServicer(node, headers),
@@ -77,13 +81,16 @@ class ClientPort:
             "HistoryService": HistoryServicer(node, headers),
             "SettingsService": SettingsServicer(node, headers),
             "PushService": PushServicer(node, headers, writes),
+            "MediaService": self.media,
             "AuthService": AuthServicer(node, headers, self.authority),
             "AdminService": AdminServicer(
                 node, headers, backups_kept=backups_kept, reader_timeout_s=reader_timeout_s
             ),
             "ClusterService": cluster,
         }
-        batches = UnaryBatches(node, headers, self.gate.calls, self.authority)
+        self._add(server, rooms, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
+
+    def _add(self, server: Server, rooms: dict[str, object], writes: Writes, batches: UnaryBatches) -> None:
         for service in client_services():
             room = rooms.get(service.name)
             self.gate.add_registered_method_handlers(service.full_name, handlers(service, room, writes))

@@ -168,6 +168,7 @@ class Gate(grpc.GenericRpcHandler):
         self.names: list[str] = []
         """Full names of the services, in the order in which they were added."""
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
+        self._client_streams: set[str] = set()
         self._unknown = self._refusing(RequestError.of(Reason.UNIMPLEMENTED))
         what = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
         self._overladen = self._refusing(RequestError(Reason.INVALID_ARGUMENT, what))
@@ -194,6 +195,7 @@ class Gate(grpc.GenericRpcHandler):
         """Returns what serves a unary call of the contract that another call carries, or refuses it."""
         handler: Any = self._handlers.get(path)
         is_served = handler is not None and not handler.response_streaming and path.startswith("/kvraft.")
+        is_served = is_served and path[1:].replace("/", ".") not in self._client_streams
         return cast(UnaryBehavior, handler.stream_unary if is_served else self._unknown.stream_stream)
 
     def _refusing(self, error: RequestError) -> grpc.RpcMethodHandler[Any, Any]:
@@ -211,7 +213,10 @@ class Gate(grpc.GenericRpcHandler):
         operation = of_rpc(name) if name.startswith("kvraft.") else _OF_GRPC
         decode, encode = _decoder(name, handler.request_deserializer), handler.response_serializer
         if not handler.response_streaming:
-            serve = self._unary(operation, handler.unary_unary, decode, encode)
+            # The first request of a client stream is admitted. Its handler reads the others.
+            if handler.request_streaming:
+                self._client_streams.add(name)
+            serve = self._unary(operation, handler.unary_unary or handler.stream_unary, decode, encode)
             return grpc.stream_unary_rpc_method_handler(serve)
         if handler.request_streaming:
             serve = self._streams(operation, handler.stream_stream)

@@ -302,6 +302,7 @@ class _Server:
             headers=headers,
             cluster=cluster,
             backups_kept=self._config.backups_kept,
+            media=self._config.media,
         )
 
     def reload(self, load: Callable[[], ServerConfig]) -> None:
@@ -332,6 +333,7 @@ class _Server:
         watcher = asyncio.create_task(self._watch())
         renewer = asyncio.create_task(self._tls.watch(self._network.connect_anew, self._advertised))
         backups = asyncio.create_task(self._back_up())
+        media = asyncio.create_task(self._client_port.media.run())
         stop_requested = asyncio.create_task(self._stop_requested.wait())
         try:
             await self._peer_port.serve(self._peer_service())
@@ -350,7 +352,7 @@ class _Server:
             if stop_requested.done():
                 await self._drain(owner)
         finally:
-            await self._close(owner, watcher, renewer, backups, stop_requested)
+            await self._close(owner, watcher, renewer, backups, media, stop_requested)
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
 
     async def _back_up(self) -> None:
@@ -382,6 +384,7 @@ class _Server:
                 tls=self._tls,
                 pulse=self._ops.pulse,
                 backups=lambda: self._backups,
+                media=self._client_port.media.keeper,
             )
             self._ops.show(subject)
 

@@ -12,6 +12,7 @@ import os
 import signal
 import subprocess
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
@@ -26,6 +27,7 @@ from kvraft.local.child_nodes import (
     start_node,
 )
 from kvraft.local.ports import free_ports
+from kvraft.machine import features
 from kvraft.tls.files import TlsFiles
 
 if TYPE_CHECKING:
@@ -51,13 +53,21 @@ class LocalCluster:
     """
 
     def __init__(
-        self, nodes: int = 3, *, secure: bool = False, gateway: bool = False, auth: bool = False
+        self,
+        nodes: int = 3,
+        *,
+        secure: bool = False,
+        gateway: bool = False,
+        auth: bool = False,
+        flags: Sequence[str] = (),
     ) -> None:
         """`secure` enables mTLS on all connections; clients need `tls`. `gateway` starts an HTTP gateway,
         which needs the `gateway` extra. `auth` is the production configuration: both of these, RBAC and a
-        local JWT issuer; clients also need `service_token`, `admin_token` or a `user_token`."""
+        local JWT issuer; clients also need `service_token`, `admin_token` or a `user_token`. `flags` are
+        further flags of `kvraft serve` for every node, such as `--media-quota-bytes=1000000`."""
         if nodes < 1:
             raise ValueError(f"nodes is {nodes}: expected at least one")
+        self._flags = tuple(flags)
         self._members = loopback_members(nodes)
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._directory: TemporaryDirectory | None = None
@@ -163,7 +173,7 @@ class LocalCluster:
             cluster_name="local",
             directory=self._path,
             members=self._members,
-            flags=[*_FLAGS, *certificates],
+            flags=[*_FLAGS, *certificates, *self._flags],
         )
 
     def log(self, node_id: int) -> str:
@@ -182,6 +192,7 @@ class LocalCluster:
             for node_id in self._members:
                 self.start(node_id)
             self.leader()
+            self._await_feature_level()
             if self._has_auth:
                 self._enable_auth()
             if self._gateway_port is not None:
@@ -195,6 +206,22 @@ class LocalCluster:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._end()
+
+    def _await_feature_level(self) -> None:
+        """A new cluster records its feature level just after the first election. Raises LocalClusterError."""
+        deadline = time.monotonic() + START_S
+        with SyncClient(self.endpoints, tls=self.tls, timeout_s=1.0) as client:
+            for node_id in self._members:
+                while self._feature_level(client, node_id) < features.LATEST:
+                    if time.monotonic() > deadline:
+                        raise LocalClusterError(f"node {node_id} did not start\n{self._last_lines()}")
+                    time.sleep(_POLL_S)
+
+    def _feature_level(self, client: SyncClient, node_id: int) -> int:
+        try:
+            return client.cluster.status(self.endpoint(node_id)).feature_level
+        except KvraftError:
+            return 0
 
     def _enable_auth(self) -> None:
         from kvraft.local.auth import LocalAuth  # slow to import, and pytest loads this module in every run

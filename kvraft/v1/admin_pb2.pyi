@@ -57,20 +57,22 @@ class GetErasureRequest(_message.Message):
     def __init__(self, erasure_id: _Optional[int] = ...) -> None: ...
 
 class GetErasureResponse(_message.Message):
-    __slots__ = ("header", "applied", "log_clean", "state_clean", "clean_time", "backups_until")
+    __slots__ = ("header", "applied", "log_clean", "state_clean", "clean_time", "backups_until", "media_pending")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     LOG_CLEAN_FIELD_NUMBER: _ClassVar[int]
     STATE_CLEAN_FIELD_NUMBER: _ClassVar[int]
     CLEAN_TIME_FIELD_NUMBER: _ClassVar[int]
     BACKUPS_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_PENDING_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     applied: bool
     log_clean: bool
     state_clean: bool
     clean_time: _timestamp_pb2.Timestamp
     backups_until: _timestamp_pb2.Timestamp
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., applied: _Optional[bool] = ..., log_clean: _Optional[bool] = ..., state_clean: _Optional[bool] = ..., clean_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., backups_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    media_pending: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., applied: _Optional[bool] = ..., log_clean: _Optional[bool] = ..., state_clean: _Optional[bool] = ..., clean_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., backups_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., media_pending: _Optional[bool] = ...) -> None: ...
 
 class CheckStateRequest(_message.Message):
     __slots__ = ("max_findings",)

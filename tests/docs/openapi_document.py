@@ -113,7 +113,7 @@ def _tickets() -> Json:
         "post": {
             "operationId": "CreateTicket",
             "tags": ["Auth"],
-            "summary": "Stores the bearer token in a cookie and returns a ticket for EventSource",
+            "summary": "Stores the bearer token in a cookie and returns a ticket for EventSource and media",
             "parameters": [path],
             "responses": {"200": {"description": "The ticket.", "content": issued}, "default": failed},
         },
@@ -125,6 +125,35 @@ def _tickets() -> Json:
             "responses": {"204": {"description": "The cookie was deleted."}, "default": failed},
         },
     }
+
+
+def _for_media(name: str, operation: Json) -> None:
+    """Describes what the gateway's media routes do differently from their RPCs."""
+    text, raw = {"type": "string"}, {"*/*": {"schema": {}}}
+    parameters = operation["parameters"]
+    if name == "UploadMedia":
+        operation["description"] = (
+            "Stores the request body as a file. The MIME type and size default to Content-Type and "
+            "Content-Length. A failed upload stores nothing and uses no quota. See docs/guides/media.md."
+        )
+        digest = next(each for each in parameters if each["name"] == "sha256")
+        digest["description"] = "SHA-256 of the file in hexadecimal. Required without Content-Digest."
+        added = [("Content-Digest", "header", "SHA-256 of the file, as `sha-256=:BASE64:` (RFC 9530).")]
+    else:
+        parameters[:] = [each for each in parameters if each["name"] not in ("offset", "length")]
+        added = [
+            ("ticket", "query", "Ticket from POST /v1/tickets, instead of an Authorization header."),
+            ("Range", "header", "One byte range, such as `bytes=0-1023`."),
+            ("If-Range", "header", "ETag that the file must have for Range to apply."),
+            ("If-None-Match", "header", "ETag of a cached copy."),
+        ]
+        operation["responses"] = {
+            "200": {"description": "The whole file.", "content": raw},
+            "206": {"description": "The requested range.", "content": raw},
+            "304": {"description": "The cached copy is current."},
+            "default": operation["responses"]["default"],
+        }
+    parameters += [{"name": each, "in": at, "description": what, "schema": text} for each, at, what in added]
 
 
 class Document:
@@ -179,6 +208,8 @@ class Document:
                 "content": problem,
             },
         }
+        if route.method.name in ("UploadMedia", "DownloadMedia"):
+            _for_media(route.method.name, operation)
         return operation
 
     def _content(self, message: Descriptor, body: str) -> Json:

@@ -188,6 +188,42 @@ const MemberNotFound Reason = "MEMBER_NOT_FOUND"
 // TooManyGroups: a user would be in more than 1,000 groups.
 const TooManyGroups Reason = "TOO_MANY_GROUPS"
 
+// MediaNotFound: the file does not exist or is not shared with this user.
+const MediaNotFound Reason = "MEDIA_NOT_FOUND"
+
+// MediaIdReused: the media ID is in use for another file.
+const MediaIdReused Reason = "MEDIA_ID_REUSED"
+
+// MediaQuotaExceeded: the user's files would exceed the media quota or the limit of 10,000 files.
+const MediaQuotaExceeded Reason = "MEDIA_QUOTA_EXCEEDED"
+
+// MediaUploadAborted: the upload stalled, was deleted or was replaced by a retry.
+const MediaUploadAborted Reason = "MEDIA_UPLOAD_ABORTED"
+
+// MediaRefMismatch: `message.media` has a wrong size or SHA-256.
+const MediaRefMismatch Reason = "MEDIA_REF_MISMATCH"
+
+// TooManyMediaReferences: limit of 1,000 messages per file reached.
+const TooManyMediaReferences Reason = "TOO_MANY_MEDIA_REFERENCES"
+
+// MediaTooLarge: the file exceeds the node's `media_file_bytes_max`.
+const MediaTooLarge Reason = "MEDIA_TOO_LARGE"
+
+// MediaSizeMismatch: the content is shorter or longer than declared.
+const MediaSizeMismatch Reason = "MEDIA_SIZE_MISMATCH"
+
+// MediaChecksumMismatch: the content does not match the declared SHA-256.
+const MediaChecksumMismatch Reason = "MEDIA_CHECKSUM_MISMATCH"
+
+// MediaLost: the file's content is missing from the media store or damaged.
+const MediaLost Reason = "MEDIA_LOST"
+
+// MediaStoreUnavailable: the media store cannot be reached or has refused a request.
+const MediaStoreUnavailable Reason = "MEDIA_STORE_UNAVAILABLE"
+
+// MediaStoreMisconfigured: this node has no media store, or one that the cluster does not own.
+const MediaStoreMisconfigured Reason = "MEDIA_STORE_MISCONFIGURED"
+
 // CredentialsMissing: the request has no credentials.
 const CredentialsMissing Reason = "CREDENTIALS_MISSING"
 
@@ -257,7 +293,7 @@ const MessageTooLarge Reason = "MESSAGE_TOO_LARGE"
 // repeats tells whether a call that failed so may succeed if it is made again.
 func (reason Reason) repeats() bool {
 	switch reason {
-	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, RightsChanged, CallerChanged, ConnectFailed, ConnectionLost:
+	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, RightsChanged, CallerChanged, ConnectFailed, ConnectionLost:
 		return true
 	}
 	return false

@@ -27,6 +27,8 @@ from kvraft.machine.users import (
     history_check,
     history_rows,
     keys,
+    media_check,
+    media_rows,
     push_check,
     push_feed,
     sent,
@@ -57,6 +59,7 @@ _U64 = struct.Struct(">Q")
 _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
     history_rows.TIMER: history_check.deadline,
     push_feed.TIMER: push_check.deadline,
+    media_rows.TAG: media_check.deadline,
 }
 """By kind of timer: reads the deadline in a row."""
 
@@ -64,12 +67,13 @@ _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
 class StateCheck:
     """The check of one state, which must stay as it is: a view."""
 
-    __slots__ = ("_references", "_rows", "_state", "checked_rows", "findings", "progress")
+    __slots__ = ("_references", "_rows", "_state", "checked_rows", "findings", "media", "progress")
 
     def __init__(self, state: StateReader) -> None:
         self._state = state
         self._references: Counter[bytes] = Counter()
         """How many entries refer to the body of this row."""
+        self.media = media_check.MediaCheck(self)
         self._rows = self._check()
         self.checked_rows = 0
         self.progress = 0.0
@@ -94,6 +98,7 @@ class StateCheck:
         yield from self._due_slots()
         yield from self._timers()
         yield from push_check.check_ready(self)
+        yield from self.media.shared_rows()
         yield from self._audit()
         self.progress = 1.0
 
@@ -314,6 +319,8 @@ class _User:
                 self._of_queue(name, row)
             case b"a" | b"h" | b"t":
                 self._history.row(rest, row)
+            case b"m":
+                self._check.media.row(self._user_id, name, row)
             case b"n":
                 push_check.check_token(self._check, self._user_id, name.decode(), row)
             case _:
@@ -323,6 +330,7 @@ class _User:
         if self._queue is not None:
             self._queue.finish()
         self._history.finish()
+        self._check.media.finish_user()
         if self._user is None:
             return
         user = self._user

@@ -22,6 +22,7 @@ from kvraft.machine.users import (  # noqa: F401 - the functions in them say wha
     edits,
     erasure,
     group_commands,
+    media,
     prekeys,
     purges,
     push_leases,

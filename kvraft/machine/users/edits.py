@@ -12,7 +12,16 @@ from dataclasses import dataclass
 from kvraft.api.reasons import Reason
 from kvraft.machine import work
 from kvraft.machine.results import Failed
-from kvraft.machine.users import device_payloads, edit_letters, events, groups, history_rows, lookups, sent
+from kvraft.machine.users import (
+    device_payloads,
+    edit_letters,
+    events,
+    groups,
+    history_rows,
+    lookups,
+    media_shares,
+    sent,
+)
 from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.history_rows import Entry, Place
 from kvraft.machine.users.lookups import Device
@@ -82,6 +91,7 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
         edit_letters.delete_entry(space, log, entry)
     if target.record is not None:
         target.record.rewrite(space, is_deleted=True)
+    media_shares.withdraw(space, request, target.revision)
     event.event.deleted.message_id, event.event.deleted.revision = request.message_id, target.revision
     yield from events.queue(space, event, devices)
     return message_pb2.DeleteMessageResponse(deleted=True)

@@ -24,6 +24,7 @@ from kvraft.machine.users import (
     keys,
     letters,
     lookups,
+    media,
     membership_events,
     push_tokens,
     queues,
@@ -64,6 +65,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         yield from _leave(space, user_id, group_id)
         yield 0
     yield from retention.cancel_timers(space, user_id)
+    yield from media.erase(space, user_id)
     # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.
     queues_start, queues_end = keys.of_user_range(user_id, b"q")
     for left in ((start, queues_start), (queues_end, end)):
@@ -93,7 +95,8 @@ def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
         return work.ENDLESS  # the size of a history is not recorded
     rows = 3 * (user.contacts + user.deleted_contacts + user.blocked)
     of_queues = sum(queues.work_of(queues.find(state, user_id, device.device_id)) for device in user.devices)
-    return ROW_WORK * (rows + _FEW_ROWS) + of_queues + user.groups * MEMBERS_MAX
+    of_media = media.erasure_work(state, user_id)
+    return ROW_WORK * (rows + _FEW_ROWS) + of_queues + of_media + user.groups * MEMBERS_MAX
 
 
 @does("record_export")

@@ -3,7 +3,7 @@
 By itself a command touches only the rows of its owner, whom its request names (`kvraft.api.operations`). What
 it has for others goes through here: messages to the members of a group, receipts to senders, word to users
 that they are in a group or no longer, word to the groups of a user who is erased, a sender's copies, and
-updates to the history of other participants. `events` and `edit_letters` hold further letters.
+updates to the history of other participants. `events`, `edit_letters` and `media_shares` hold more.
 
 All of them lie in the same state, so a letter is delivered at once, as a part of the command, whose answer
 can tell what became of it. If an owner lay in another Raft group, this is where a letter to it would leave.

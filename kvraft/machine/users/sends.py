@@ -20,6 +20,7 @@ from kvraft.machine.users import (
     history_rows,
     letters,
     lookups,
+    media_shares,
     queues,
 )
 from kvraft.machine.users.functions import Steps, does
@@ -53,12 +54,15 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     times = _times(request, space.clock_ms)
     if times is None:
         return Failed(Reason.TIME_NOT_AHEAD)
+    if (refusal := media_shares.refusal(space, message)) is not None:
+        return refusal
     collapse_key = request.collapse_key and collapse_keys.stored(space, request)
     if message.group_id:
         return _send_to_group(space, message, memory, times, collapse_key)
     if payloads:
         result = _send_to_devices(space, message, device_payloads.by_device(payloads), times, collapse_key)
         if isinstance(result, SendResult):
+            media_shares.attach(space, message)
             memory.remember(result)
         return result
     return _send_to_user(space, message, memory, times, collapse_key)
@@ -98,6 +102,8 @@ def _send_to_user(
             letters.copy_to_sender(space, message, device_id, times, collapse_key)
     if message.keep_history:
         _keep(space, message, blocking > 0)
+    if message.media is not None:
+        media_shares.attach(space, message)
     memory.remember(result)
     return result
 
@@ -173,6 +179,7 @@ def _send_to_group(
         yield from letters.keep_in_group(
             space, message.group_id, readers, history_rows.MESSAGE, message.encoded, message.sender_id
         )
+    media_shares.attach(space, message)
     result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     memory.remember(result)
     for queue in full[:FULL_RESULTS_MAX]:

@@ -17,5 +17,7 @@ Reads use the node's local state at the requested consistency level.
     ephemeral                          messages that are never stored
     session_watch                      streams of session events
     presence_watch                     streams of presence changes
+    media_upload, media_slots          one upload; limits on concurrent transfers
+    media_keeper                       ownership and garbage collection of the media store
     export                             export of a user's data as JSON Lines
 """

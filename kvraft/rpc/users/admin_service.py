@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from datetime import timedelta
 
-from kvraft.machine.users import audit, keys
+from kvraft.machine.users import audit, keys, media_rows
 from kvraft.machine.users.check import StateCheck
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
@@ -74,8 +74,9 @@ class AdminServicer(UserService):
             applied=progress.applied,
             log_clean=progress.log_clean,
             state_clean=progress.state_clean,
+            media_pending=media_rows.has_garbage(self._node.state, request.erasure_id),
         )
-        if progress.clean_ms is not None:
+        if progress.clean_ms is not None and not response.media_pending:
             response.clean_time.FromMilliseconds(progress.clean_ms)
         if self._backups_kept is not None:
             for entry in audit.erasures_after(self._node.state, request.erasure_id - 1):

@@ -23,6 +23,7 @@ from kvraft.machine.users import (
     conversations,
     groups,
     keys,
+    media_rows,
     prekeys,
     push_feed,
     queues,
@@ -74,6 +75,8 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
     if user.HasField("settings"):
         yield "settings", _fields(user.settings)
     yield from _history(state, user_id)
+    for media in media_rows.files_of(state, user_id):
+        yield "media", _fields(media)
 
 
 def _history(state: StateReader, user_id: str) -> Iterator[Line]:

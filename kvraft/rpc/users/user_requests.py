@@ -26,6 +26,7 @@ from kvraft.rpc.users import (
     contact_requests,
     group_requests,
     history_requests,
+    media_requests,
     message_requests,
     prekey_requests,
     push_requests,
@@ -66,6 +67,7 @@ _OWN_CHECKS: dict[str, Callable[[Any], None]] = {
     "update_principal": auth_requests.check_update_principal,
     "create_token": auth_requests.check_create_token,
     "update_issuer": auth_requests.check_update_issuer,
+    **media_requests.CHECKS,
 }
 """Of requests with more rules than the contract states."""
 

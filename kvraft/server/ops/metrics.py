@@ -8,15 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from itertools import islice
 from platform import python_version
 from typing import TYPE_CHECKING
 
 from kvraft.config.settings import ServerConfig
+from kvraft.machine.users import media_rows
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.alarms import name_of
 from kvraft.node.disk import ThreadedDisk
 from kvraft.node.node import Node
 from kvraft.rpc.calls import Calls
+from kvraft.rpc.users.media_keeper import MediaKeeper
 from kvraft.server.ops.pulse import Pulse
 from kvraft.server.tls import NodeTls
 from kvraft.storage.interfaces import LogStorage
@@ -43,6 +46,7 @@ class Subject:
     tls: NodeTls
     pulse: Pulse
     backups: Callable[[], ScheduledBackups | None]
+    media: MediaKeeper
 
 
 @dataclass(frozen=True, slots=True)
@@ -321,6 +325,46 @@ METRICS: tuple[Metric[Seen], ...] = (
         "kvraft_disk_reserve_bytes",
         "The `disk_reserve_bytes` setting. Below it, writes that grow the state are rejected.",
         lambda seen: seen.subject.config.disk_reserve_bytes,
+    ),
+    # --- media ---
+    Metric(
+        GAUGE,
+        "kvraft_media_files",
+        "Media files and unfinished uploads in the cluster.",
+        lambda seen: media_rows.usage(seen.node.state, media_rows.TOTAL).files,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_media_bytes",
+        "Total size of the cluster's media files and unfinished uploads.",
+        lambda seen: media_rows.usage(seen.node.state, media_rows.TOTAL).size_bytes,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_media_garbage_files",
+        "Deleted media files that may still be in the media store, counted up to 1,000.",
+        lambda seen: len(list(islice(media_rows.garbage(seen.node.state), 1_000))),
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_media_transferred_bytes_total",
+        "Content of verified uploads and of downloads on this node, by direction.",
+        lambda seen: {
+            (each,): seen.subject.media.counts[f"{each}ed_bytes"] for each in ("upload", "download")
+        },
+        ("direction",),
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_media_deleted_files_total",
+        "Media files that this node has removed from the media store.",
+        lambda seen: seen.subject.media.counts["deleted_files"],
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_media_store_errors_total",
+        "Failures of the media store on this node: unreachable, misconfigured or missing content.",
+        lambda seen: seen.subject.media.counts["store_errors"],
     ),
     # --- what is stored, and what is wrong ---
     Metric(GAUGE, "kvraft_revision", "Current revision of the state.", lambda seen: seen.node.revision),

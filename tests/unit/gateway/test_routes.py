@@ -35,7 +35,10 @@ def test_every_call_of_applications_has_an_address() -> None:
         if not method.client_streaming
     }
     served = {route.method.full_name for route in routes()}
-    assert methods - served == {"kvraft.v1.SessionService.WatchSessions"}
+    assert methods - served == {
+        "kvraft.v1.SessionService.WatchSessions",
+        "kvraft.v1.MediaService.AdoptMediaStore",  # for operators
+    }
     addresses = [(route.verb, route.template) for route in routes()]
     assert len(set(addresses)) == len(addresses)
 

@@ -434,7 +434,9 @@ type GetErasureResponse struct {
 	CleanTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=clean_time,json=cleanTime,proto3" json:"clean_time,omitempty"`
 	// Time at which the last scheduled backup that may contain the user will be deleted. Unset if
 	// this node knows of none. Manual backups are not tracked.
-	BackupsUntil  *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=backups_until,json=backupsUntil,proto3" json:"backups_until,omitempty"`
+	BackupsUntil *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=backups_until,json=backupsUntil,proto3" json:"backups_until,omitempty"`
+	// Whether the media store may still hold files that were deleted by this erasure or before it.
+	MediaPending  bool `protobuf:"varint,7,opt,name=media_pending,json=mediaPending,proto3" json:"media_pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -509,6 +511,13 @@ func (x *GetErasureResponse) GetBackupsUntil() *timestamppb.Timestamp {
 		return x.BackupsUntil
 	}
 	return nil
+}
+
+func (x *GetErasureResponse) GetMediaPending() bool {
+	if x != nil {
+		return x.MediaPending
+	}
+	return false
 }
 
 // Request for CheckState.
@@ -975,7 +984,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\"2\n" +
 	"\x11GetErasureRequest\x12\x1d\n" +
 	"\n" +
-	"erasure_id\x18\x01 \x01(\x04R\terasureId\"\x9b\x02\n" +
+	"erasure_id\x18\x01 \x01(\x04R\terasureId\"\xc0\x02\n" +
 	"\x12GetErasureResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\bR\aapplied\x12\x1b\n" +
@@ -984,7 +993,8 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"stateClean\x129\n" +
 	"\n" +
 	"clean_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tcleanTime\x12?\n" +
-	"\rbackups_until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\fbackupsUntil\"6\n" +
+	"\rbackups_until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\fbackupsUntil\x12#\n" +
+	"\rmedia_pending\x18\a \x01(\bR\fmediaPending\"6\n" +
 	"\x11CheckStateRequest\x12!\n" +
 	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\"\xaf\x02\n" +
 	"\x12CheckStateResponse\x121\n" +

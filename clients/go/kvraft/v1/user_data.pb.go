@@ -79,6 +79,11 @@ type UserDataCommand struct {
 	//	*UserDataCommand_DeletePushToken
 	//	*UserDataCommand_LeasePushEntries
 	//	*UserDataCommand_AcknowledgePushEntries
+	//	*UserDataCommand_DeleteMedia
+	//	*UserDataCommand_ReserveMedia
+	//	*UserDataCommand_UpdateUpload
+	//	*UserDataCommand_BindMediaStore
+	//	*UserDataCommand_ForgetMedia
 	Command       isUserDataCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -526,6 +531,51 @@ func (x *UserDataCommand) GetAcknowledgePushEntries() *AcknowledgePushEntriesReq
 	return nil
 }
 
+func (x *UserDataCommand) GetDeleteMedia() *DeleteMediaRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_DeleteMedia); ok {
+			return x.DeleteMedia
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetReserveMedia() *ReserveMediaCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ReserveMedia); ok {
+			return x.ReserveMedia
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetUpdateUpload() *UpdateUploadCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_UpdateUpload); ok {
+			return x.UpdateUpload
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetBindMediaStore() *BindMediaStoreCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_BindMediaStore); ok {
+			return x.BindMediaStore
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetForgetMedia() *ForgetMediaCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ForgetMedia); ok {
+			return x.ForgetMedia
+		}
+	}
+	return nil
+}
+
 type isUserDataCommand_Command interface {
 	isUserDataCommand_Command()
 }
@@ -755,6 +805,31 @@ type UserDataCommand_AcknowledgePushEntries struct {
 	AcknowledgePushEntries *AcknowledgePushEntriesRequest `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
 }
 
+type UserDataCommand_DeleteMedia struct {
+	// Runs MediaService.DeleteMedia.
+	DeleteMedia *DeleteMediaRequest `protobuf:"bytes,70,opt,name=delete_media,json=deleteMedia,proto3,oneof"`
+}
+
+type UserDataCommand_ReserveMedia struct {
+	// Internal: reserves quota for an upload.
+	ReserveMedia *ReserveMediaCommand `protobuf:"bytes,71,opt,name=reserve_media,json=reserveMedia,proto3,oneof"`
+}
+
+type UserDataCommand_UpdateUpload struct {
+	// Internal: renews, commits or aborts a reservation.
+	UpdateUpload *UpdateUploadCommand `protobuf:"bytes,72,opt,name=update_upload,json=updateUpload,proto3,oneof"`
+}
+
+type UserDataCommand_BindMediaStore struct {
+	// Internal: records the identity of the object store.
+	BindMediaStore *BindMediaStoreCommand `protobuf:"bytes,73,opt,name=bind_media_store,json=bindMediaStore,proto3,oneof"`
+}
+
+type UserDataCommand_ForgetMedia struct {
+	// Internal: removes deleted objects from the garbage list.
+	ForgetMedia *ForgetMediaCommand `protobuf:"bytes,74,opt,name=forget_media,json=forgetMedia,proto3,oneof"`
+}
+
 func (*UserDataCommand_RegisterDevice) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_RemoveDevice) isUserDataCommand_Command() {}
@@ -844,6 +919,16 @@ func (*UserDataCommand_DeletePushToken) isUserDataCommand_Command() {}
 func (*UserDataCommand_LeasePushEntries) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_AcknowledgePushEntries) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_DeleteMedia) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_ReserveMedia) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_UpdateUpload) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_BindMediaStore) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_ForgetMedia) isUserDataCommand_Command() {}
 
 // Internal: records that a receiver disconnected with an unacknowledged message. This counts as a
 // failed attempt only if the message is the oldest in its queue.
@@ -1073,6 +1158,11 @@ type UserDataResponse struct {
 	//	*UserDataResponse_DeletePushToken
 	//	*UserDataResponse_LeasePushEntries
 	//	*UserDataResponse_AcknowledgePushEntries
+	//	*UserDataResponse_DeleteMedia
+	//	*UserDataResponse_ReserveMedia
+	//	*UserDataResponse_UpdateUpload
+	//	*UserDataResponse_BindMediaStore
+	//	*UserDataResponse_ForgetMedia
 	Response      isUserDataResponse_Response `protobuf_oneof:"response"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1520,6 +1610,51 @@ func (x *UserDataResponse) GetAcknowledgePushEntries() *AcknowledgePushEntriesRe
 	return nil
 }
 
+func (x *UserDataResponse) GetDeleteMedia() *DeleteMediaResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_DeleteMedia); ok {
+			return x.DeleteMedia
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetReserveMedia() *ReserveMediaResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ReserveMedia); ok {
+			return x.ReserveMedia
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetUpdateUpload() *UpdateUploadResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_UpdateUpload); ok {
+			return x.UpdateUpload
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetBindMediaStore() *BindMediaStoreResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_BindMediaStore); ok {
+			return x.BindMediaStore
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetForgetMedia() *ForgetMediaResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ForgetMedia); ok {
+			return x.ForgetMedia
+		}
+	}
+	return nil
+}
+
 type isUserDataResponse_Response interface {
 	isUserDataResponse_Response()
 }
@@ -1750,6 +1885,31 @@ type UserDataResponse_AcknowledgePushEntries struct {
 	AcknowledgePushEntries *AcknowledgePushEntriesResponse `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
 }
 
+type UserDataResponse_DeleteMedia struct {
+	// Result of MediaService.DeleteMedia.
+	DeleteMedia *DeleteMediaResponse `protobuf:"bytes,70,opt,name=delete_media,json=deleteMedia,proto3,oneof"`
+}
+
+type UserDataResponse_ReserveMedia struct {
+	// Internal: result of ReserveMediaCommand.
+	ReserveMedia *ReserveMediaResponse `protobuf:"bytes,71,opt,name=reserve_media,json=reserveMedia,proto3,oneof"`
+}
+
+type UserDataResponse_UpdateUpload struct {
+	// Internal: result of UpdateUploadCommand.
+	UpdateUpload *UpdateUploadResponse `protobuf:"bytes,72,opt,name=update_upload,json=updateUpload,proto3,oneof"`
+}
+
+type UserDataResponse_BindMediaStore struct {
+	// Internal: empty result of BindMediaStoreCommand.
+	BindMediaStore *BindMediaStoreResponse `protobuf:"bytes,73,opt,name=bind_media_store,json=bindMediaStore,proto3,oneof"`
+}
+
+type UserDataResponse_ForgetMedia struct {
+	// Internal: empty result of ForgetMediaCommand.
+	ForgetMedia *ForgetMediaResponse `protobuf:"bytes,74,opt,name=forget_media,json=forgetMedia,proto3,oneof"`
+}
+
 func (*UserDataResponse_RegisterDevice) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_RemoveDevice) isUserDataResponse_Response() {}
@@ -1839,6 +1999,16 @@ func (*UserDataResponse_DeletePushToken) isUserDataResponse_Response() {}
 func (*UserDataResponse_LeasePushEntries) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_AcknowledgePushEntries) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_DeleteMedia) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_ReserveMedia) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_UpdateUpload) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_BindMediaStore) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_ForgetMedia) isUserDataResponse_Response() {}
 
 // Internal: result of FailDeliveryCommand.
 type FailDeliveryResponse struct {
@@ -1964,7 +2134,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/history.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x14kvraft/v1/push.proto\x1a\x17kvraft/v1/session.proto\x1a\x18kvraft/v1/settings.proto\"\xee\x1a\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/history.proto\x1a\x15kvraft/v1/media.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x14kvraft/v1/push.proto\x1a\x17kvraft/v1/session.proto\x1a\x18kvraft/v1/settings.proto\"\x98\x1e\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2020,7 +2190,14 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eset_push_token\x18@ \x01(\v2\x1e.kvraft.v1.SetPushTokenRequestH\x00R\fsetPushToken\x12O\n" +
 	"\x11delete_push_token\x18A \x01(\v2!.kvraft.v1.DeletePushTokenRequestH\x00R\x0fdeletePushToken\x12R\n" +
 	"\x12lease_push_entries\x18B \x01(\v2\".kvraft.v1.LeasePushEntriesRequestH\x00R\x10leasePushEntries\x12d\n" +
-	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntriesB\t\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntries\x12B\n" +
+	"\fdelete_media\x18F \x01(\v2\x1d.kvraft.v1.DeleteMediaRequestH\x00R\vdeleteMedia\x12Z\n" +
+	"\rreserve_media\x18G \x01(\v2\x1e.kvraft.v1.ReserveMediaCommandB\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x04 \x01(\x02H\x00R\freserveMedia\x12Z\n" +
+	"\rupdate_upload\x18H \x01(\v2\x1e.kvraft.v1.UpdateUploadCommandB\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x04 \x02(\x02H\x00R\fupdateUpload\x12Z\n" +
+	"\x10bind_media_store\x18I \x01(\v2 .kvraft.v1.BindMediaStoreCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\x0ebindMediaStore\x12P\n" +
+	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\vforgetMediaB\t\n" +
 	"\acommand\"|\n" +
 	"\x13FailDeliveryCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -2031,7 +2208,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xeb\x1a\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xd4\x1d\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2084,7 +2261,12 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eset_push_token\x18@ \x01(\v2\x1f.kvraft.v1.SetPushTokenResponseH\x00R\fsetPushToken\x12P\n" +
 	"\x11delete_push_token\x18A \x01(\v2\".kvraft.v1.DeletePushTokenResponseH\x00R\x0fdeletePushToken\x12S\n" +
 	"\x12lease_push_entries\x18B \x01(\v2#.kvraft.v1.LeasePushEntriesResponseH\x00R\x10leasePushEntries\x12e\n" +
-	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntriesB\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntries\x12C\n" +
+	"\fdelete_media\x18F \x01(\v2\x1e.kvraft.v1.DeleteMediaResponseH\x00R\vdeleteMedia\x12F\n" +
+	"\rreserve_media\x18G \x01(\v2\x1f.kvraft.v1.ReserveMediaResponseH\x00R\freserveMedia\x12F\n" +
+	"\rupdate_upload\x18H \x01(\v2\x1f.kvraft.v1.UpdateUploadResponseH\x00R\fupdateUpload\x12M\n" +
+	"\x10bind_media_store\x18I \x01(\v2!.kvraft.v1.BindMediaStoreResponseH\x00R\x0ebindMediaStore\x12C\n" +
+	"\fforget_media\x18J \x01(\v2\x1e.kvraft.v1.ForgetMediaResponseH\x00R\vforgetMediaB\n" +
 	"\n" +
 	"\bresponse\"*\n" +
 	"\x14FailDeliveryResponse\x12\x12\n" +
@@ -2157,145 +2339,165 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*DeletePushTokenRequest)(nil),         // 47: kvraft.v1.DeletePushTokenRequest
 	(*LeasePushEntriesRequest)(nil),        // 48: kvraft.v1.LeasePushEntriesRequest
 	(*AcknowledgePushEntriesRequest)(nil),  // 49: kvraft.v1.AcknowledgePushEntriesRequest
-	(*RegisterDeviceResponse)(nil),         // 50: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),           // 51: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),            // 52: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),           // 53: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),         // 54: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),          // 55: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),            // 56: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),          // 57: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),    // 58: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),          // 59: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),              // 60: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),            // 61: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),            // 62: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),            // 63: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),            // 64: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),        // 65: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),     // 66: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),     // 67: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),            // 68: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),    // 69: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),             // 70: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),     // 71: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),      // 72: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),              // 73: kvraft.v1.EraseUserResponse
-	(*UpdateRoleResponse)(nil),             // 74: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),             // 75: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),        // 76: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),        // 77: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),            // 78: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),            // 79: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),             // 80: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),            // 81: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),           // 82: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),           // 83: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),     // 84: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),            // 85: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),          // 86: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),               // 87: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),           // 88: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),        // 89: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),       // 90: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil), // 91: kvraft.v1.AcknowledgePushEntriesResponse
+	(*DeleteMediaRequest)(nil),             // 50: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),            // 51: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),            // 52: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),          // 53: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),             // 54: kvraft.v1.ForgetMediaCommand
+	(*RegisterDeviceResponse)(nil),         // 55: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),           // 56: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),            // 57: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),           // 58: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),         // 59: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),          // 60: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),            // 61: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),          // 62: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),    // 63: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),          // 64: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),              // 65: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),            // 66: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),            // 67: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),            // 68: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),            // 69: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),        // 70: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),     // 71: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),     // 72: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),            // 73: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),    // 74: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),             // 75: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),     // 76: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),      // 77: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),              // 78: kvraft.v1.EraseUserResponse
+	(*UpdateRoleResponse)(nil),             // 79: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),             // 80: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),        // 81: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),        // 82: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),            // 83: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),            // 84: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),             // 85: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),            // 86: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),           // 87: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),           // 88: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),     // 89: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),            // 90: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),          // 91: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),               // 92: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),           // 93: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),        // 94: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),       // 95: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil), // 96: kvraft.v1.AcknowledgePushEntriesResponse
+	(*DeleteMediaResponse)(nil),            // 97: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),           // 98: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),           // 99: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),         // 100: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),            // 101: kvraft.v1.ForgetMediaResponse
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
-	8,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
-	9,  // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
-	10, // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
-	11, // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
-	12, // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
-	13, // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
-	14, // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
-	15, // 7: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
-	16, // 8: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
-	17, // 9: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
-	18, // 10: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
-	19, // 11: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
-	20, // 12: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
-	21, // 13: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
-	22, // 14: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
-	23, // 15: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
-	24, // 16: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
-	25, // 17: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
-	26, // 18: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
-	27, // 19: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
-	28, // 20: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
-	29, // 21: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
-	30, // 22: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
-	1,  // 23: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
-	31, // 24: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
-	2,  // 25: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
-	3,  // 26: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
-	32, // 27: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
-	33, // 28: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
-	34, // 29: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
-	35, // 30: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
-	36, // 31: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
-	37, // 32: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
-	38, // 33: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
-	39, // 34: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
-	40, // 35: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
-	41, // 36: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	42, // 37: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
-	43, // 38: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
-	44, // 39: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
-	45, // 40: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
-	46, // 41: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
-	47, // 42: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
-	48, // 43: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
-	49, // 44: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	50, // 45: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	51, // 46: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	52, // 47: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	53, // 48: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	54, // 49: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	55, // 50: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	56, // 51: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	57, // 52: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	58, // 53: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	59, // 54: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	60, // 55: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	61, // 56: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	62, // 57: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	63, // 58: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	64, // 59: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	65, // 60: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	66, // 61: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	67, // 62: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	68, // 63: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	69, // 64: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	70, // 65: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	71, // 66: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	72, // 67: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	5,  // 68: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	73, // 69: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	6,  // 70: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	7,  // 71: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	74, // 72: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	75, // 73: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	76, // 74: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	77, // 75: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	78, // 76: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	79, // 77: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	80, // 78: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	81, // 79: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	82, // 80: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	83, // 81: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	84, // 82: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	85, // 83: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	86, // 84: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	87, // 85: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	88, // 86: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	89, // 87: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	90, // 88: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	91, // 89: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	90, // [90:90] is the sub-list for method output_type
-	90, // [90:90] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	8,   // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
+	9,   // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
+	10,  // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
+	11,  // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
+	12,  // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
+	13,  // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
+	14,  // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
+	15,  // 7: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
+	16,  // 8: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
+	17,  // 9: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
+	18,  // 10: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
+	19,  // 11: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
+	20,  // 12: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
+	21,  // 13: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
+	22,  // 14: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
+	23,  // 15: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
+	24,  // 16: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
+	25,  // 17: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
+	26,  // 18: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
+	27,  // 19: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
+	28,  // 20: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
+	29,  // 21: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
+	30,  // 22: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
+	1,   // 23: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
+	31,  // 24: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
+	2,   // 25: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
+	3,   // 26: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
+	32,  // 27: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
+	33,  // 28: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
+	34,  // 29: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
+	35,  // 30: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
+	36,  // 31: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
+	37,  // 32: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
+	38,  // 33: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
+	39,  // 34: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
+	40,  // 35: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
+	41,  // 36: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
+	42,  // 37: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	43,  // 38: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	44,  // 39: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	45,  // 40: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	46,  // 41: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	47,  // 42: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	48,  // 43: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	49,  // 44: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	50,  // 45: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	51,  // 46: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	52,  // 47: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	53,  // 48: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	54,  // 49: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	55,  // 50: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	56,  // 51: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	57,  // 52: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	58,  // 53: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	59,  // 54: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	60,  // 55: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	61,  // 56: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	62,  // 57: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	63,  // 58: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	64,  // 59: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	65,  // 60: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	66,  // 61: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	67,  // 62: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	68,  // 63: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	69,  // 64: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	70,  // 65: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	71,  // 66: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	72,  // 67: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	73,  // 68: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	74,  // 69: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	75,  // 70: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	76,  // 71: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	77,  // 72: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	5,   // 73: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	78,  // 74: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	6,   // 75: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	7,   // 76: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	79,  // 77: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	80,  // 78: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	81,  // 79: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	82,  // 80: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	83,  // 81: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	84,  // 82: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	85,  // 83: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	86,  // 84: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	87,  // 85: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	88,  // 86: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	89,  // 87: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	90,  // 88: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	91,  // 89: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	92,  // 90: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	93,  // 91: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	94,  // 92: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	95,  // 93: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	96,  // 94: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	97,  // 95: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	98,  // 96: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	99,  // 97: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	100, // 98: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	101, // 99: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	100, // [100:100] is the sub-list for method output_type
+	100, // [100:100] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -2308,6 +2510,7 @@ func file_kvraft_v1_user_data_proto_init() {
 	file_kvraft_v1_contact_proto_init()
 	file_kvraft_v1_group_proto_init()
 	file_kvraft_v1_history_proto_init()
+	file_kvraft_v1_media_proto_init()
 	file_kvraft_v1_message_proto_init()
 	file_kvraft_v1_operation_proto_init()
 	file_kvraft_v1_prekey_proto_init()
@@ -2360,6 +2563,11 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_DeletePushToken)(nil),
 		(*UserDataCommand_LeasePushEntries)(nil),
 		(*UserDataCommand_AcknowledgePushEntries)(nil),
+		(*UserDataCommand_DeleteMedia)(nil),
+		(*UserDataCommand_ReserveMedia)(nil),
+		(*UserDataCommand_UpdateUpload)(nil),
+		(*UserDataCommand_BindMediaStore)(nil),
+		(*UserDataCommand_ForgetMedia)(nil),
 	}
 	file_kvraft_v1_user_data_proto_msgTypes[4].OneofWrappers = []any{
 		(*UserDataResponse_RegisterDevice)(nil),
@@ -2407,6 +2615,11 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_DeletePushToken)(nil),
 		(*UserDataResponse_LeasePushEntries)(nil),
 		(*UserDataResponse_AcknowledgePushEntries)(nil),
+		(*UserDataResponse_DeleteMedia)(nil),
+		(*UserDataResponse_ReserveMedia)(nil),
+		(*UserDataResponse_UpdateUpload)(nil),
+		(*UserDataResponse_BindMediaStore)(nil),
+		(*UserDataResponse_ForgetMedia)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

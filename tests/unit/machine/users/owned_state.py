@@ -14,12 +14,12 @@ from google.protobuf.message import Message
 
 from kvraft import compiled
 from kvraft.api.operations import operations
-from kvraft.machine.users import edit_letters, events, keys, letters, lookups
+from kvraft.machine.users import edit_letters, events, keys, letters, lookups, media_shares
 from tests.unit.machine.plain_state import PlainState
 
 SLOT_AT = {4: 1, 5: 5, 6: 1}
 """Where the slot begins in a key, by the spaces whose rows have an owner."""
-SEAM = {module.__name__ for module in (letters, edit_letters, events, lookups)}
+SEAM = {module.__name__ for module in (letters, edit_letters, events, lookups, media_shares)}
 
 
 class OwnedState(PlainState):

@@ -1,0 +1,138 @@
+"""POST /v1/users/{user_id}/media: streams the request body to a node, at the node's pace.
+
+The body is read only after a node has accepted the upload. Until then, another node can be tried.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+
+import grpc.aio
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from kvraft.api import media_uris
+from kvraft.client.wire.attempts import Attempts
+from kvraft.client.wire.endpoint import answer, failed
+from kvraft.client.wire.status import error_of_attempt
+from kvraft.gateway import media_headers, transcoding
+from kvraft.gateway.relay import Call
+from kvraft.proxy.backend import Caller, method_of
+from kvraft.proxy.parsing import invalid
+from kvraft.v1 import media_pb2
+
+CHUNK_BYTES = 256 << 10
+_ADMISSION_S = 12.0
+"""A node may queue an upload for 10 s."""
+_DISCARD_S, _DISCARD_GAP_S = 30.0, 2.0
+_BODY_READ = "kvraft.body_read"
+"""In the scope of a request whose body has ended."""
+_METHOD = method_of(media_pb2.DESCRIPTOR.services_by_name["MediaService"].methods_by_name["UploadMedia"])
+
+
+async def upload(caller: Caller, first: media_pb2.UploadMediaRequest, request: Request) -> Response:
+    """Serves an upload whose path and query are in `first`. Raises KvraftError."""
+    _describe(first, request)
+    with caller.waiting() as way:
+        attempts = Attempts(way.node, way.failover.pacing)
+        while True:
+            endpoint = await attempts.next()
+            call, is_accepted = endpoint.relay(_METHOD.path, (), None), False
+            try:
+                is_accepted = await answer(_offer(call, first), attempts.time_s + _ADMISSION_S)
+                response = await (
+                    _transfer(call, request, first.size_bytes) if is_accepted else _result(call)
+                )
+                body = transcoding.json_of(response)
+                return Response(body, headers={"Cache-Control": "no-store"}, media_type=transcoding.JSON)
+            except grpc.aio.AioRpcError as status:
+                error = error_of_attempt(status, _METHOD, endpoint.address)
+                if is_accepted:
+                    raise error from None  # the body cannot be read again
+                attempts.failed(error)
+            finally:
+                call.cancel()
+
+
+def discarding_body(response: ASGIApp) -> ASGIApp:
+    """Returns a response that is sent at once, but ends only after the rest of the body has been discarded.
+
+    Many HTTP/1.1 clients, browsers among them, read no response while they are blocked in a write."""
+
+    async def respond(scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_unfinished(message: Message) -> None:
+            await send({**message, "more_body": True} if "body" in message else message)
+
+        await response(scope, receive, send_unfinished)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_DISCARD_S):
+                while not scope.get(_BODY_READ):
+                    async with asyncio.timeout(_DISCARD_GAP_S):
+                        scope[_BODY_READ] = not (await receive()).get("more_body")
+        await send({"type": "http.response.body", "body": b""})
+
+    return respond
+
+
+def _describe(first: media_pb2.UploadMediaRequest, request: Request) -> None:
+    """Completes the first request from the headers. Raises InvalidArgument."""
+    headers = request.headers
+    if headers.get("content-encoding", "identity").lower() != "identity":
+        raise invalid("an upload must not have a Content-Encoding; the body is stored as it is")
+    length = headers.get("content-length", "")
+    if not first.size_bytes:
+        if not (length.isascii() and length.isdigit() and len(length) < 20):
+            raise invalid("give the size of the file: Content-Length or `?sizeBytes=`")
+        first.size_bytes = int(length)
+    first.ClearField("data")
+    first.sha256 = media_headers.sha256_of(first.sha256, headers)
+    first.mime_type = first.mime_type or headers.get("content-type", "")
+    first.media_id = first.media_id or secrets.token_hex(16)  # the same in every attempt
+
+
+async def _offer(call: Call, first: media_pb2.UploadMediaRequest) -> bool:
+    """Returns whether the node asks for the content. Otherwise the call has ended."""
+    with contextlib.suppress(asyncio.InvalidStateError):
+        await call.write(first.SerializeToString())
+    return media_uris.ACCEPTED in tuple(await call.initial_metadata() or ())
+
+
+async def _result(call: Call) -> media_pb2.UploadMediaResponse:
+    raw = await call.read()
+    if not isinstance(raw, bytes):
+        raise failed(grpc.StatusCode.UNAVAILABLE, "the upload ended without a response")
+    return media_pb2.UploadMediaResponse.FromString(raw)
+
+
+async def _transfer(call: Call, request: Request, size_bytes: int) -> media_pb2.UploadMediaResponse:
+    sending = asyncio.create_task(_send(call, request, size_bytes))
+    try:
+        return await _result(call)
+    finally:
+        sending.cancel()
+        await asyncio.gather(sending, return_exceptions=True)
+
+
+async def _send(call: Call, request: Request, size_bytes: int) -> None:
+    """Forwards the body. The node reports one that is cut off or too long."""
+    pending = bytearray()
+    while size_bytes >= 0 and not request.scope.get(_BODY_READ):
+        event = await request.receive()
+        request.scope[_BODY_READ] = not event.get("more_body")
+        pending += event.get("body", b"")
+        size_bytes -= len(event.get("body", b""))
+        # Small pieces are joined, but a slow sender's progress must reach the node.
+        while len(pending) >= CHUNK_BYTES // 16:
+            await _write(call, pending)
+    if pending:
+        await _write(call, pending)
+    await call.done_writing()
+
+
+async def _write(call: Call, pending: bytearray) -> None:
+    chunk = media_pb2.UploadMediaRequest(data=bytes(pending[:CHUNK_BYTES]))
+    del pending[:CHUNK_BYTES]
+    await call.write(chunk.SerializeToString())

@@ -1,0 +1,133 @@
+"""Who can read a media file: its owner, and the participants of each message that references it.
+
+A message belongs to its destination and a file to its uploader, so this module is part of the seam for
+cross-owner effects (`letters`). A message adds one share, however large its group is. A blocked message adds
+one too, without the blocker, so that the sender cannot tell the difference.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+
+from kvraft.api import media_uris
+from kvraft.api.limits import MEDIA_REFERENCES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow
+from kvraft.machine import features
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.results import Failed
+from kvraft.machine.users import conversations, groups, history_rows, media, media_rows
+from kvraft.machine.users.recipients import recipients
+from kvraft.machine.users.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2
+
+
+def readable(state: StateReader, user_id: str, media_id: str, viewer_id: str) -> MediaRow | None:
+    """Returns a stored file if the viewer may read it. An empty `viewer_id` is the application."""
+    file = media_rows.file_key(user_id, media_id)
+    row = media_rows.find(state, file)
+    if row is None or not row.create_ms:
+        return None
+    return row if viewer_id in ("", user_id) or _is_shared(state, file, row, viewer_id) else None
+
+
+def _is_shared(state: StateReader, file: bytes, row: MediaRow, viewer_id: str) -> bool:
+    viewer = _digest(row, viewer_id)
+    since = state.get(media_rows.reader_key(viewer_id))
+    for _, stored in state.scan(*media_rows.shares_range(file)):
+        share = MediaShareRow.FromString(stored)
+        # An earlier share was for an erased user who had the same ID.
+        if viewer in share.readers and since is not None and int.from_bytes(since, "big") <= share.revision:
+            return True
+        if share.group_id and viewer not in share.excluded and _was_member(state, share, viewer_id):
+            return True
+    return False
+
+
+def _was_member(state: StateReader, share: MediaShareRow, viewer_id: str) -> bool:
+    """A membership that has ended is known only from the history, as long as that has the message."""
+    member = groups.member(state, share.group_id, viewer_id)
+    if member is not None and member.join_revision <= share.revision:
+        return True
+    seen = conversations.find(state, history_rows.group_view(viewer_id, share.group_id))
+    return seen is not None and next(seen.entries(share.revision - 1, share.revision), None) is not None
+
+
+def refusal(space: UserSpace, message: Outgoing) -> Failed | None:
+    """Returns why the sender cannot attach the message's file, if there is a reason. Changes nothing."""
+    if message.media is None or space.level < features.MEDIA or not media_uris.is_ours(message.media.uri):
+        return None
+    named = media_uris.parse(message.media.uri)
+    row = None if named is None else readable(space.state, *named, message.sender_id)
+    if row is None:
+        return Failed(Reason.MEDIA_NOT_FOUND)
+    space.looked_at += row.references
+    if message.media.size_bytes not in (0, row.size_bytes) or message.media.sha256 not in (b"", row.sha256):
+        return Failed(Reason.MEDIA_REF_MISMATCH)
+    if row.references >= MEDIA_REFERENCES_MAX:
+        return Failed(Reason.TOO_MANY_MEDIA_REFERENCES)
+    return None
+
+
+def attach(space: UserSpace, message: Outgoing) -> None:
+    """Lets the participants of an accepted message read its file. `refusal` has passed."""
+    if message.media is None or space.level < features.MEDIA:
+        return
+    named = media_uris.parse(message.media.uri)
+    if named is None:
+        return
+    file = media_rows.file_key(*named)
+    row = media_rows.find(space.state, file)
+    assert row is not None, f"file {file.hex()} was attached without a check"
+    digest = media_rows.message_digest(
+        message.sender_id, message.message_id, message.user_id, message.group_id
+    )
+    share = _share(space, message, row)
+    previous = space.get(file + digest)  # the message ID may be reused after the deduplication window
+    space.put(file + digest, share.SerializeToString(deterministic=True), previous)
+    if previous is None:
+        space.put(media_rows.MESSAGES + digest + row.object_name, file, None)
+        row.references += 1
+        media.put(space, file, row, row.expire_ms)
+
+
+def _share(space: UserSpace, message: Outgoing, row: MediaRow) -> MediaShareRow:
+    addressed = recipients(space.state, message)
+    assert not isinstance(addressed, Failed), "an accepted message has recipients"
+    space.looked_at += 2 * len(addressed)
+    blockers = [user_id for user_id, _, is_blocking in addressed if is_blocking]
+    share = MediaShareRow(revision=space.revision, group_id=message.group_id)
+    if message.group_id:
+        share.excluded.extend(_digest(row, user_id) for user_id in blockers)
+    is_received = not message.group_id and not blockers
+    for user_id in (message.sender_id, message.user_id) if is_received else (message.sender_id,):
+        share.readers.append(_digest(row, user_id))
+        if space.get(reader := media_rows.reader_key(user_id)) is None:
+            space.put(reader, space.revision.to_bytes(8, "big"), None)
+    return share
+
+
+def withdraw(space: UserSpace, request: message_pb2.DeleteMessageRequest, revision: int) -> None:
+    """Withdraws the access that the message of this revision gave. A file goes with its last reference."""
+    digest = media_rows.message_digest(
+        request.sender_id, request.message_id, request.user_id, request.group_id
+    )
+    for index_key, file in list(media_rows.prefixed(space.state, media_rows.MESSAGES + digest)):
+        row, share = media_rows.find(space.state, file), space.get(file + digest)
+        assert row is not None, f"the index of file {file.hex()} outlived it"
+        assert share is not None, f"a share of file {file.hex()} is missing"
+        if MediaShareRow.FromString(share).revision != revision:
+            continue  # of another message with the same ID
+        if row.references == 1:
+            media.remove(space, file, row)
+            continue
+        space.delete(index_key, file)
+        space.delete(file + digest, share)
+        row.references -= 1
+        media.put(space, file, row, row.due_ms)
+
+
+def _digest(row: MediaRow, user_id: str) -> bytes:
+    """Returns a user's pseudonym for one file, so that no ID outlives its user in another user's rows."""
+    return blake2b(user_id.encode(), digest_size=16, key=row.object_name).digest()

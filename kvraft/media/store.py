@@ -1,0 +1,191 @@
+"""Objects in a directory or an S3-compatible bucket, through obstore.
+
+    <store id>/OWNER                        the ownership marker
+    <store id>/<2 digits>/<object>/<part>   the content of a file, in parts of 4 MiB
+
+Each part is one atomic PUT. There are no multipart uploads, which a crash would leave behind unseen, and a
+file is deleted by its name alone, whether or not it was complete. All I/O runs in the store's own threads.
+obstore is imported at the first use, so a node without media does not pay for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import shutil
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from kvraft.api.copyable import Copyable
+from kvraft.media.settings import S3_SCHEME, MediaSettings
+from kvraft.storage.data_directory import create_directory, fsync_directory
+
+if TYPE_CHECKING:
+    from obstore.store import LocalStore, S3Store
+
+PART_BYTES = 4 << 20
+"""Part of the storage format."""
+SHARDS = 256
+_THREADS = 16
+_OBJECT = re.compile(r"[0-9a-f]{32}")
+_CREDENTIALS = ("AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI")
+
+T = TypeVar("T")
+
+
+class StoreError(Copyable):
+    """The store cannot be reached or has refused a request. The message is for the node's log."""
+
+
+class MediaStore:
+    """One node's access to the store. Every coroutine raises StoreError."""
+
+    def __init__(self, settings: MediaSettings) -> None:
+        self._settings = settings
+        self._directory = None if settings.location.startswith(S3_SCHEME) else Path(settings.location)
+        self._client: LocalStore | S3Store | None = None
+        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="media")
+
+    def close(self) -> None:
+        """Drops the requests that have not started."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    async def marker(self, store_id: bytes) -> bytes | None:
+        """Returns the ownership marker, or None if this is not the store with that ID."""
+        found = await self._run(self._get, f"{store_id.hex()}/OWNER", None)
+        return None if found is None else found.strip()
+
+    async def set_marker(self, store_id: bytes, marker: bytes) -> None:
+        """Writes the ownership marker, creating the directory if necessary."""
+        if self._directory is not None:
+            await self._run(create_directory, self._directory)
+        await self._run(self._put, f"{store_id.hex()}/OWNER", marker + b"\n")
+
+    async def discard(self, store_id: bytes) -> None:
+        """Deletes a store ID that the cluster did not record."""
+        await self._run(self._delete, store_id.hex())
+
+    async def put(self, store_id: bytes, name: bytes, part: int, data: bytes | memoryview) -> None:
+        """Stores one part durably."""
+        await self._run(self._put, f"{_path(store_id, name)}/{part}", data)
+
+    async def read(self, store_id: bytes, name: bytes, offset: int, length: int) -> bytes | None:
+        """Returns a range that lies within one part, or None if the part is missing or too short."""
+        part, start = divmod(offset, PART_BYTES)
+        data = await self._run(self._get, f"{_path(store_id, name)}/{part}", (start, start + length))
+        return data if data is not None and len(data) == length else None
+
+    async def delete(self, store_id: bytes, name: bytes) -> None:
+        """Deletes all parts and temporary files of an object, if there are any."""
+        await self._run(self._delete, _path(store_id, name))
+
+    async def names(self, store_id: bytes, shard: int) -> list[bytes]:
+        """Returns the names of the objects whose first byte is `shard`."""
+        return await self._run(self._names, f"{store_id.hex()}/{shard:02x}")
+
+    async def has_room(self, size_bytes: int) -> bool:
+        """Returns whether a file would leave the reserve of a directory's file system free."""
+        if self._directory is None:
+            return True
+        usage = await self._run(shutil.disk_usage, self._directory)
+        return usage.free - size_bytes >= self._settings.disk_reserve_bytes
+
+    async def _run(self, function: Callable[..., T], *arguments: Any) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._threads, _guarded, function, *arguments)
+
+    # --- in the store's threads -----------------------------------------------------------------
+
+    def _opened(self) -> LocalStore | S3Store:
+        if self._client is None:
+            from obstore.store import LocalStore
+
+            self._client = _bucket(self._settings) if self._directory is None else LocalStore(self._directory)
+        return self._client
+
+    def _put(self, path: str, data: bytes | memoryview) -> None:
+        file = None if self._directory is None else self._directory / path
+        if file is not None:
+            create_directory(file.parent)  # durable and private, unlike obstore's
+        self._opened().put(path, data, use_multipart=False)
+        if file is not None:  # obstore does not sync
+            with file.open("rb") as written:
+                os.fsync(written.fileno())
+            fsync_directory(file.parent)
+
+    def _get(self, path: str, span: tuple[int, int] | None) -> bytes | None:
+        if self._directory is not None and not self._directory.exists():
+            return None
+        client = self._opened()
+        try:
+            if span is None:
+                return bytes(client.get(path).bytes())
+            try:
+                return bytes(client.get_range(path, start=span[0], end=span[1]))
+            except _library_error():
+                if client.head(path)["size"] < span[1]:
+                    return None
+                raise
+        except FileNotFoundError:
+            return None
+
+    def _delete(self, prefix: str) -> None:
+        if self._directory is None:
+            for listed in self._opened().list(prefix):
+                self._opened().delete([each["path"] for each in listed])
+            return
+        directory = self._directory / prefix
+        while directory.exists():  # another node may be deleting it too
+            with contextlib.suppress(FileNotFoundError):
+                shutil.rmtree(directory)  # obstore neither lists nor deletes its temporary files
+        with contextlib.suppress(FileNotFoundError):
+            fsync_directory(directory.parent)
+
+    def _names(self, prefix: str) -> list[bytes]:
+        listed = self._opened().list_with_delimiter(prefix)["common_prefixes"]
+        names = (each.rpartition("/")[2] for each in listed)
+        return [bytes.fromhex(name) for name in names if _OBJECT.fullmatch(name)]
+
+
+def _path(store_id: bytes, name: bytes) -> str:
+    return f"{store_id.hex()}/{name[:1].hex()}/{name.hex()}"
+
+
+def _library_error() -> type[Exception]:
+    from obstore.exceptions import BaseError
+
+    return BaseError
+
+
+def _guarded(function: Callable[..., T], *arguments: Any) -> T:
+    try:
+        return function(*arguments)
+    except (OSError, ValueError, _library_error()) as error:
+        raise StoreError(str(error).partition("\n")[0]) from None
+
+
+def _bucket(settings: MediaSettings) -> S3Store:
+    """Returns the client of a bucket. obstore reads the credentials from the standard AWS variables."""
+    from obstore.store import S3Store
+
+    config: Any = {"region": settings.s3_region} if settings.s3_region else {}
+    if settings.s3_endpoint:
+        # Without credentials the client would ask a cloud's metadata service, which cannot be meant here.
+        if not any(os.environ.get(name) for name in _CREDENTIALS):
+            raise StoreError("media_s3_endpoint needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        config["endpoint"] = settings.s3_endpoint
+    bucket, _, prefix = settings.location.removeprefix(S3_SCHEME).partition("/")
+    return S3Store(
+        bucket,
+        prefix=prefix.strip("/") or None,
+        config=config,
+        client_options={
+            "allow_http": (settings.s3_endpoint or "").startswith("http:"),
+            "timeout": timedelta(seconds=20),
+        },
+        retry_config={"max_retries": 3, "retry_timeout": timedelta(seconds=5)},
+    )

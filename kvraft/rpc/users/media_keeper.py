@@ -1,0 +1,172 @@
+"""Ties the object store to the replicated state: which store is the cluster's, and who may change it.
+
+The state records a store ID and a marker, and the store holds that marker. A node compares them before it
+writes or deletes, so it notices a private directory, a missing mount or another cluster's store. A restore
+clears the recorded marker, which leaves the store read-only until an operator adopts it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Any
+
+import structlog
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine.results import UserDataResult
+from kvraft.machine.users import media_rows
+from kvraft.media.settings import MediaSettings
+from kvraft.media.store import SHARDS, MediaStore, StoreError
+from kvraft.node.serving import Serving
+
+POLL_S = 0.5
+FOLLOWER_POLLS = 10
+"""A follower collects garbage that the leader has left for this many polls: the leader may have no store."""
+RETRY_S = 5.0
+_BATCH = 64
+_DELETES_AT_ONCE = 4
+_NOT_SET = "`media_store` is not set; a cluster of several nodes needs one store that all of them share"
+_FOREIGN = "this node's `media_store` is not the store that holds the cluster's files"
+_NOT_OWNED = (
+    "the media store is read-only because this cluster does not own it; after a restore, run "
+    "`kvctl media adopt`"
+)
+
+_log = structlog.get_logger(__name__)
+
+
+class MediaKeeper:
+    """The object store of one node, and its garbage collection."""
+
+    def __init__(self, node: Serving, settings: MediaSettings) -> None:
+        self._node = node
+        self.settings = settings
+        self.store = MediaStore(settings)
+        self.counts = Counter[str]()
+        """For metrics: uploaded_bytes, downloaded_bytes, deleted_files, store_errors."""
+        self._binding = asyncio.Lock()
+
+    async def write(self, kind: str, *, grows: bool = False, **fields: Any) -> tuple[int, Any]:
+        """Proposes an internal media command. Returns its revision and response. Raises RequestError."""
+        command = command_pb2.Command(user_data={kind: fields})
+        answer = await self._node.write(command.SerializeToString(), grows_state=grows)
+        assert isinstance(answer.result, UserDataResult), answer
+        return answer.revision, answer.result.response
+
+    @contextmanager
+    def reporting(self) -> Iterator[None]:
+        """Turns a StoreError into a RequestError. Paths and endpoints appear only in the log."""
+        try:
+            yield
+        except StoreError as error:
+            self.counts["store_errors"] += 1
+            _log.error("media store failed", error=str(error))
+            raise RequestError.of(Reason.MEDIA_STORE_UNAVAILABLE) from None
+
+    def readable_id(self) -> bytes:
+        """Returns the ID under which this node looks for objects. Raises RequestError."""
+        if not self.settings.location:
+            raise self._misconfigured(_NOT_SET)
+        return media_rows.store(self._node.state).store_id
+
+    async def owned_id(self) -> bytes:
+        """Returns the store ID if this cluster owns this node's store. Raises RequestError, StoreError."""
+        store_id = self.readable_id()
+        found = await self.store.marker(store_id)
+        if found is None:
+            raise self._misconfigured(_FOREIGN)
+        recorded = media_rows.store(self._node.state).marker
+        if not recorded or found != recorded.hex().encode():
+            raise self._misconfigured(_NOT_OWNED)
+        return store_id
+
+    async def id_for_upload(self) -> bytes:
+        """Like `owned_id`. The cluster's first upload records the store."""
+        self._check_shared()
+        await self._node.fresh()
+        async with self._binding:
+            if not self.readable_id():
+                await self._bind(b"")
+        return await self.owned_id()
+
+    async def missing(self) -> RequestError:
+        """Returns the error for a stored file whose content this node cannot read. Raises StoreError."""
+        if await self.store.marker(self.readable_id()) is None:
+            return self._misconfigured(_FOREIGN)
+        self.counts["store_errors"] += 1
+        return RequestError.of(Reason.MEDIA_LOST)
+
+    async def adopt(self) -> int:
+        """Takes over this node's store. Returns the revision. Raises RequestError, StoreError."""
+        self._check_shared()
+        await self._node.fresh()
+        async with self._binding:
+            return await self._bind(self.readable_id())
+
+    async def delete_unknown(self) -> int:
+        """Deletes the objects that the state does not list. Raises RequestError, StoreError."""
+        deleted = 0
+        for shard in range(SHARDS):
+            store_id = await self.owned_id()
+            if names := await self.store.names(store_id, shard):
+                await self._node.fresh()  # each listed upload was reserved before now
+            for name in names:
+                if self._node.state.get(media_rows.OBJECTS + name) is None:
+                    await self.store.delete(store_id, name)
+                    deleted += 1
+                await asyncio.sleep(0)
+        return deleted
+
+    async def collect_garbage(self) -> None:
+        """Deletes the objects on the garbage list until it is cancelled."""
+        oldest, polls = None, 0
+        while self.settings.location:
+            first = None if self._node.refusal else next(media_rows.garbage(self._node.state), None)
+            oldest, polls = first, polls + 1 if first == oldest else 0
+            if first is None or not (self._node.leads or polls >= FOLLOWER_POLLS):
+                await asyncio.sleep(POLL_S)
+                continue
+            try:
+                with self.reporting():
+                    await self._collect()
+            except RequestError as error:
+                _log.warning("media garbage not collected", reason=error.reason.name)
+                await asyncio.sleep(RETRY_S)
+
+    async def _collect(self) -> None:
+        while entries := list(islice(media_rows.garbage(self._node.state), _BATCH)):
+            store_id = await self.owned_id()
+            for first in range(0, len(entries), _DELETES_AT_ONCE):
+                names = [each[-media_rows.NAME_BYTES :] for each in entries[first : first + _DELETES_AT_ONCE]]
+                await asyncio.gather(*(self.store.delete(store_id, name) for name in names))
+            await self.write("forget_media", entries=entries)
+            self.counts["deleted_files"] += len(entries)
+
+    async def _bind(self, known_id: bytes) -> int:
+        """Writes a new marker before it is recorded, so that the state never names a store without one."""
+        store_id = known_id or secrets.token_bytes(media_rows.NAME_BYTES)
+        marker = secrets.token_bytes(media_rows.NAME_BYTES)
+        await self.store.set_marker(store_id, marker.hex().encode())
+        revision, _ = await self.write(
+            "bind_media_store", store_id=store_id, marker=marker, adopt=bool(known_id)
+        )
+        await self._node.at_least(revision)
+        if self.readable_id() != store_id:  # another node was first
+            await self.store.discard(store_id)
+        return revision
+
+    def _check_shared(self) -> None:
+        if self.settings.is_private and len(self._node.members.members) > 1:
+            raise self._misconfigured(_NOT_SET)
+
+    def _misconfigured(self, what: str) -> RequestError:
+        self.counts["store_errors"] += 1
+        _log.error("media store misconfigured", error=what, media_store=self.settings.location)
+        return RequestError.of(Reason.MEDIA_STORE_MISCONFIGURED, what)

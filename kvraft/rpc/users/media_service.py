@@ -1,0 +1,197 @@
+"""MediaService: uploads, downloads and reads of metadata. DeleteMedia is a log command."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import hashlib
+import secrets
+from collections.abc import AsyncGenerator
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.media_row_pb2 import MediaRow
+from kvraft.machine.users import media_rows, media_shares
+from kvraft.media.settings import MediaSettings
+from kvraft.node.serving import Serving
+from kvraft.rpc.context import Context
+from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.pages import Page
+from kvraft.rpc.rules import PAGE_SIZE_DEFAULT, invalid
+from kvraft.rpc.sending import send
+from kvraft.rpc.users import media_requests
+from kvraft.rpc.users.checks import check_user_id
+from kvraft.rpc.users.media_keeper import MediaKeeper
+from kvraft.rpc.users.media_slots import Slots
+from kvraft.rpc.users.media_upload import Upload
+from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.v1 import media_pb2
+
+CHUNK_BYTES = 256 << 10
+READ_BYTES = 1 << 20
+"""Read from the store at once. It divides the size of a part."""
+DOWNLOADS_MAX, USER_DOWNLOADS_MAX, USER_UPLOADS_MAX = 256, 16, 4
+_DRAIN_GAP_S, _DRAIN_S = 0.1, 3.0
+
+Read = media_pb2.GetMediaRequest | media_pb2.DownloadMediaRequest
+
+
+class MediaServicer(UserService):
+    """Serves the media files through one node."""
+
+    def __init__(
+        self, node: Serving, headers: ResponseHeaders, settings: MediaSettings, *, reader_timeout_s: float
+    ) -> None:
+        super().__init__(node, headers)
+        self.keeper = MediaKeeper(node, settings)
+        self._uploads = Slots("uploads", settings.uploads_max, USER_UPLOADS_MAX)
+        self._downloads = Slots("downloads", DOWNLOADS_MAX, USER_DOWNLOADS_MAX)
+        self._reader_timeout_s = reader_timeout_s
+        self._cleanups: set[asyncio.Task[None]] = set()
+
+    async def run(self) -> None:
+        """Collects garbage until it is cancelled, then releases the store."""
+        try:
+            await self.keeper.collect_garbage()
+        finally:
+            for cleanup in self._cleanups:
+                cleanup.cancel()
+            self.keeper.store.close()
+
+    async def UploadMedia(
+        self, request: media_pb2.UploadMediaRequest, context: Context
+    ) -> media_pb2.UploadMediaResponse:
+        """`request` is the first of the stream."""
+        request.media_id = request.media_id or secrets.token_hex(16)
+        request.mime_type = request.mime_type or media_requests.DEFAULT_MIME_TYPE
+        upload = Upload(self.keeper, request, context)
+        try:
+            media_requests.check_upload(request, self.keeper.settings.file_bytes_max)
+            async with self._uploads.take(request.user_id):
+                revision, media, is_duplicate = await self._upload(upload)
+        except RequestError:
+            await _drain(upload, context)
+            raise
+        await _drain(upload, context)
+        header = self._headers.at(revision)
+        return media_pb2.UploadMediaResponse(header=header, media=media, duplicate=is_duplicate)
+
+    async def _upload(self, upload: Upload) -> tuple[int, media_pb2.Media, bool]:
+        try:
+            with self.keeper.reporting():
+                return await upload.run()
+        except BaseException as error:
+            # In its own context: the caller's credentials may have lapsed.
+            cleanup = asyncio.create_task(upload.clean_up(), context=contextvars.Context())
+            self._cleanups.add(cleanup)
+            cleanup.add_done_callback(self._cleanups.discard)
+            if isinstance(error, Exception):
+                await asyncio.wait((cleanup,))
+            raise
+
+    async def DownloadMedia(self, request: media_pb2.DownloadMediaRequest, context: Context) -> None:
+        media_requests.check_read(request)
+        async with self._downloads.take(request.viewer_id):
+            row = await self._find(request)
+            if request.offset > row.size_bytes:
+                raise invalid("offset", f"is {request.offset:,}, but the file has {row.size_bytes:,} bytes")
+            end = min(row.size_bytes, request.offset + (request.length or row.size_bytes))
+            response = media_pb2.DownloadMediaResponse(header=self._header(), media=_visible(request, row))
+            if request.offset == end:
+                await send(context, response, self._reader_timeout_s)
+            with self.keeper.reporting():
+                async with contextlib.aclosing(self._content(request, row, end)) as content:
+                    async for data in content:
+                        for start in range(0, len(data), CHUNK_BYTES):
+                            response.data = data[start : start + CHUNK_BYTES]
+                            await send(context, response, self._reader_timeout_s)
+                            response = media_pb2.DownloadMediaResponse()
+                        self.keeper.counts["downloaded_bytes"] += len(data)
+
+    async def _content(
+        self, request: media_pb2.DownloadMediaRequest, row: MediaRow, end: int
+    ) -> AsyncGenerator[bytes]:
+        """Yields a range. The end of a whole file is withheld unless its SHA-256 is correct."""
+        offset, digest = request.offset, hashlib.sha256()
+        is_whole = (offset, end) == (0, row.size_bytes)
+        while offset < end:
+            length = min(end - offset, READ_BYTES - offset % READ_BYTES)
+            data = await self.keeper.store.read(self.keeper.readable_id(), row.object_name, offset, length)
+            offset += length
+            if data is not None and is_whole:
+                await asyncio.to_thread(digest.update, data)
+            if data is None or (is_whole and offset == end and digest.digest() != row.sha256):
+                await self._node.fresh()
+                if self._node.state.get(media_rows.OBJECTS + row.object_name) is None:
+                    raise RequestError.of(Reason.MEDIA_NOT_FOUND)  # deleted during the download
+                raise await self.keeper.missing()
+            yield data
+
+    async def GetMedia(
+        self, request: media_pb2.GetMediaRequest, _context: Context
+    ) -> media_pb2.GetMediaResponse:
+        media_requests.check_read(request)
+        row = await self._find(request)
+        return media_pb2.GetMediaResponse(header=self._header(), media=_visible(request, row))
+
+    async def ListMedia(
+        self, request: media_pb2.ListMediaRequest, _context: Context
+    ) -> media_pb2.ListMediaResponse:
+        check_user_id("user_id", request.user_id)
+        page = Page(request, "ListMedia", request.user_id, size_default=PAGE_SIZE_DEFAULT)
+        after = page.after_id
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        user_of(state, request.user_id)
+        header, used = self._header(), media_rows.usage(state, media_rows.usage_key(request.user_id))
+        found, token = page.take(
+            media_rows.files_of(state, request.user_id, after),
+            header.revision,
+            size_of=media_pb2.Media.ByteSize,
+            last_of=lambda media: media.media_id,
+        )
+        return media_pb2.ListMediaResponse(
+            header=header,
+            media=found,
+            next_page_token=token,
+            used_bytes=used.size_bytes,
+            used_files=used.files,
+            quota_bytes=self.keeper.settings.quota_bytes,
+        )
+
+    async def AdoptMediaStore(
+        self, request: media_pb2.AdoptMediaStoreRequest, _context: Context
+    ) -> media_pb2.AdoptMediaStoreResponse:
+        with self.keeper.reporting():
+            revision = await self.keeper.adopt()
+        try:
+            with self.keeper.reporting():
+                deleted = await self.keeper.delete_unknown() if request.delete_unknown else 0
+        except RequestError as error:
+            raise error.in_doubt() from None
+        return media_pb2.AdoptMediaStoreResponse(header=self._headers.at(revision), deleted_files=deleted)
+
+    async def _find(self, request: Read) -> MediaRow:
+        state = await self._fresh(request.consistency, request.min_revision)
+        row = media_shares.readable(state, request.user_id, request.media_id, request.viewer_id)
+        if row is None:
+            raise RequestError.of(Reason.MEDIA_NOT_FOUND)
+        return row
+
+
+def _visible(request: Read, row: MediaRow) -> media_pb2.Media:
+    media = media_rows.public(request.user_id, request.media_id, row)
+    if request.viewer_id not in ("", request.user_id):
+        media.ClearField("references")
+    return media
+
+
+async def _drain(upload: Upload, context: Context) -> None:
+    """Discards content that is still arriving. `grpc.aio` loses a status that crosses one of its writes."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_DRAIN_S):
+            while not upload.is_read:
+                async with asyncio.timeout(_DRAIN_GAP_S):
+                    upload.is_read = not isinstance(await context.read(), bytes)

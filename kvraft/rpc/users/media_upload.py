@@ -1,0 +1,185 @@
+"""One upload: reserve the quota, store the parts, verify, commit.
+
+The reservation is a lease that the node renews while content arrives. If the node dies, it expires and the
+parts become garbage. The next chunk is read only when there is room for it, which gives backpressure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import secrets
+import time
+
+from google.protobuf.message import DecodeError
+
+from kvraft.api import media_uris
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine.users import media_rows
+from kvraft.media.store import PART_BYTES, StoreError
+from kvraft.rpc.calls import CALL
+from kvraft.rpc.context import Context
+from kvraft.rpc.rules import invalid
+from kvraft.rpc.users.media_keeper import MediaKeeper
+from kvraft.rpc.users.media_requests import check_chunk
+from kvraft.v1 import media_pb2
+
+PROGRESS_BYTES = 64 << 10
+"""An upload must deliver this much per timeout, so that a trickle cannot hold a slot."""
+_RETRY_S = 0.1
+_RETRIES_S = 10.0
+"""How long a step is retried during an election, so that a failover does not waste the content."""
+_RETRIED = (Reason.NO_LEADER, Reason.NOT_APPLIED, Reason.OUTCOME_UNKNOWN)
+_Update = media_pb2.UpdateUploadCommand
+
+
+class Upload:
+    """Call `run`, and `clean_up` if it does not return."""
+
+    def __init__(self, keeper: MediaKeeper, request: media_pb2.UploadMediaRequest, context: Context) -> None:
+        self._keeper = keeper
+        self._request = request
+        self._context = context
+        self._name = secrets.token_bytes(media_rows.NAME_BYTES)
+        self._store_id = b""
+        self._timeout_s = keeper.settings.upload_timeout_ms / 1_000
+        self._renewed_s = 0.0
+        self._hash = hashlib.sha256()
+        self._putting: asyncio.Task[None] | None = None
+        self._may_be_reserved = self._may_be_committed = False
+        self.is_read = False
+        """Whether the client has closed its stream."""
+
+    async def run(self) -> tuple[int, media_pb2.Media, bool]:
+        """Returns the revision, the file and whether it is a duplicate. Raises RequestError, StoreError."""
+        keeper, request = self._keeper, self._request
+        self._store_id = await keeper.id_for_upload()
+        if not await keeper.store.has_room(request.size_bytes):
+            raise RequestError.of(Reason.NO_SPACE, "the media store's file system is nearly full")
+        revision, reserved = await self._reserve()
+        if reserved.HasField("media"):
+            return revision, reserved.media, True
+        await self._context.send_initial_metadata((media_uris.ACCEPTED,))
+        await self._receive()
+        CALL.get().verify()
+        lifetimes = (request.ttl.ToMilliseconds(), keeper.settings.lifetime_ms)
+        self._may_be_committed = True
+        revision, committed = await self._update(
+            _Update.STEP_COMMIT,
+            timeout_ms=keeper.settings.unattached_ms,
+            lifetime_ms=min(filter(None, lifetimes), default=0),
+        )
+        return revision, committed.media, False
+
+    async def clean_up(self) -> None:
+        """Releases the reservation and deletes the parts. Whatever fails here is left to its expiry."""
+        if self._putting is not None:
+            await asyncio.gather(self._putting, return_exceptions=True)
+        if not self._may_be_reserved:
+            return
+        with contextlib.suppress(RequestError):
+            _, aborted = await self._update(_Update.STEP_ABORT)
+            self._may_be_committed = aborted.HasField("media")
+        # The garbage collector may have run before the last part was written.
+        if self._putting is not None and not self._may_be_committed:
+            with contextlib.suppress(StoreError):
+                await self._keeper.store.delete(self._store_id, self._name)
+
+    async def _reserve(self) -> tuple[int, media_pb2.ReserveMediaResponse]:
+        request, settings = self._request, self._keeper.settings
+        self._may_be_reserved, self._renewed_s = True, time.monotonic()
+        try:
+            return await self._keeper.write(
+                "reserve_media",
+                grows=True,
+                user_id=request.user_id,
+                media_id=request.media_id,
+                object_name=self._name,
+                mime_type=request.mime_type,
+                size_bytes=request.size_bytes,
+                sha256=request.sha256,
+                quota_bytes=settings.quota_bytes,
+                timeout_ms=2 * settings.upload_timeout_ms,
+            )
+        except RequestError as error:
+            self._may_be_reserved = error.applied != "no"
+            raise
+
+    async def _receive(self) -> None:
+        """Stores the content. The last part is stored only after the whole has been verified."""
+        size_bytes, data = self._request.size_bytes, self._request.data
+        buffer = memoryview(bytearray(min(size_bytes, PART_BYTES)))
+        received = part = filled = progress = 0
+        deadline_s = time.monotonic() + self._timeout_s
+        while not self.is_read:
+            check_chunk(data)
+            received += len(data)
+            if received > size_bytes:
+                raise _size_mismatch(f"the content is longer than the declared {size_bytes:,} bytes")
+            while data:
+                if filled == len(buffer):
+                    await asyncio.to_thread(self._hash.update, buffer)
+                    await self._put(part, buffer)
+                    part, filled = part + 1, 0
+                taken, data = data[: len(buffer) - filled], data[len(buffer) - filled :]
+                buffer[filled : filled + len(taken)] = taken
+                filled += len(taken)
+            await self._renew()
+            if received - progress >= PROGRESS_BYTES:
+                progress, deadline_s = received, time.monotonic() + self._timeout_s
+            data = await self._next(deadline_s)
+        if received < size_bytes:
+            raise _size_mismatch(f"the content ended after {received:,} of {size_bytes:,} bytes")
+        await asyncio.to_thread(self._hash.update, buffer[:filled])
+        if self._hash.digest() != self._request.sha256:
+            what = f"the content has SHA-256 {self._hash.hexdigest()}, not {self._request.sha256.hex()}"
+            raise RequestError.of(Reason.MEDIA_CHECKSUM_MISMATCH, what)
+        await self._put(part, buffer[:filled])
+        self._keeper.counts["uploaded_bytes"] += size_bytes
+
+    async def _next(self, deadline_s: float) -> bytes:
+        try:
+            async with asyncio.timeout(deadline_s - time.monotonic()):
+                raw = await self._context.read()
+        except TimeoutError:
+            what = f"less than {PROGRESS_BYTES >> 10} KiB of content arrived within {self._timeout_s:g} s"
+            raise RequestError.of(Reason.MEDIA_UPLOAD_ABORTED, what) from None
+        if not isinstance(raw, bytes):
+            self.is_read = True
+            return b""
+        try:
+            return media_pb2.UploadMediaRequest.FromString(raw).data
+        except DecodeError:
+            raise invalid("data", "is in a request that cannot be decoded; nothing was applied") from None
+
+    async def _put(self, part: int, data: memoryview) -> None:
+        await self._renew()
+        # A thread cannot be cancelled, so `clean_up` waits for it.
+        self._putting = asyncio.create_task(self._keeper.store.put(self._store_id, self._name, part, data))
+        await asyncio.shield(self._putting)
+
+    async def _renew(self) -> None:
+        if time.monotonic() - self._renewed_s >= self._timeout_s / 2:
+            CALL.get().verify()
+            self._renewed_s = time.monotonic()
+            await self._update(_Update.STEP_RENEW, timeout_ms=2 * self._keeper.settings.upload_timeout_ms)
+
+    async def _update(self, step: int, **fields: int) -> tuple[int, media_pb2.UpdateUploadResponse]:
+        ids = {"user_id": self._request.user_id, "media_id": self._request.media_id}
+        end_s, is_in_doubt = time.monotonic() + _RETRIES_S, False
+        while True:
+            try:
+                return await self._keeper.write(
+                    "update_upload", grows=False, object_name=self._name, step=step, **ids, **fields
+                )
+            except RequestError as error:
+                is_in_doubt |= error.applied != "no" and step == _Update.STEP_COMMIT
+                if error.reason not in _RETRIED or time.monotonic() > end_s:
+                    raise (error.in_doubt() if is_in_doubt else error) from None
+            await asyncio.sleep(_RETRY_S)
+
+
+def _size_mismatch(what: str) -> RequestError:
+    return RequestError.of(Reason.MEDIA_SIZE_MISMATCH, what)

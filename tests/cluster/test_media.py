@@ -1,0 +1,264 @@
+"""Media transfers on both stores and both transports, with mTLS, RBAC and a gateway."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+
+import grpc
+import pytest
+
+from bench import seaweed
+from kvraft.testing import LocalCluster
+from kvraft.v1 import admin_pb2
+from tests.cluster.fronts import Answer, Front, bearer, secured_front
+from tests.cluster.harness import until
+from tests.cluster.media_site import (
+    MIB,
+    Request,
+    Stub,
+    chunks,
+    content,
+    files_in,
+    first_request,
+    post,
+    reason_of,
+    refusal,
+    stub_of,
+)
+
+pytestmark = pytest.mark.slow
+
+FILE_MAX = 10 * MIB
+DATA = content(9 * MIB + 17)
+"""Three parts."""
+LIMITS = (f"--media-file-bytes-max={FILE_MAX}", f"--media-quota-bytes={2 * FILE_MAX}")
+
+
+@dataclass
+class Site:
+    cluster: LocalCluster
+    gateway: Front
+    admin: Stub
+    objects: Callable[[], set[str]]
+
+    def user(self, user_id: str) -> str:
+        assert self.gateway.ask("PUT", f"/v1/users/{user_id}/devices/phone", {}).status == 200
+        return self.cluster.user_token(user_id)
+
+    def assert_empty(self, user_id: str) -> None:
+        """No quota is in use at once, and no object or row remains."""
+        listed = self.admin.listed(user_id)
+        assert (listed.used_bytes, listed.used_files, list(listed.media)) == (0, 0, [])
+        until(lambda: not self.admin.has_garbage(), "the garbage list is empty")
+        assert self.objects() == set()
+        assert self.admin.findings() == []
+
+
+@pytest.fixture(scope="module", params=["directory", "s3"])
+def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    """The directory is served by 3 nodes on the default transport, and S3 by 1 node on grpcio."""
+    directory = tmp_path_factory.mktemp("media")
+    with ExitStack() as stack:
+        if request.param == "directory":
+            nodes, flags, objects = 3, [f"--media-store={directory}"], lambda: files_in(directory)
+        elif not seaweed.is_installed():
+            pytest.skip(seaweed.MISSING)
+        else:
+            environment = stack.enter_context(pytest.MonkeyPatch.context())
+            for name in [name for name in os.environ if name.startswith("AWS_")]:
+                environment.delenv(name)
+            for name, value in seaweed.CREDENTIALS.items():
+                environment.setenv(name, value)
+            server = stack.enter_context(seaweed.seaweed(directory))
+            nodes, flags, bucket = 1, [*server.flags("chat"), "--transport=grpcio"], server.client("chat")
+
+            def objects() -> set[str]:
+                return {each["path"] for each in bucket.list().collect() if "OWNER" not in each["path"]}
+
+        flags += [*LIMITS, "--media-upload-timeout-ms=600000"]
+        cluster = stack.enter_context(LocalCluster(nodes, auth=True, flags=flags))
+        gateway = stack.enter_context(secured_front(cluster))
+        yield Site(cluster, gateway, stack.enter_context(stub_of(cluster, 1, cluster.admin_token)), objects)
+
+
+def test_a_file_is_uploaded_at_one_node_and_read_at_another(site: Site) -> None:
+    token = site.user("ann")
+    with (
+        stub_of(site.cluster, 1, token) as ann,
+        stub_of(site.cluster, site.cluster.node_ids[-1], token) as other,
+    ):
+        stored = ann.upload("ann", DATA, media_id="clip", mime_type="video/mp4")
+        assert (stored.media.ref.uri, stored.duplicate) == ("kvraft://media/ann/clip", False)
+        assert len(site.objects()) == 3
+        assert other.download("ann", "clip") == DATA
+        assert other.download("ann", "clip", offset=4 * MIB - 3, length=7) == DATA[4 * MIB - 3 : 4 * MIB + 4]
+        assert other.download("ann", "clip", offset=len(DATA) - 5, length=99) == DATA[-5:]
+        assert other.download("ann", "clip", offset=len(DATA)) == b""
+        assert refusal(other.download, "ann", "clip", offset=len(DATA) + 1) == "INVALID_ARGUMENT"
+
+        assert other.upload("ann", DATA, media_id="clip").duplicate
+        assert refusal(other.upload, "ann", b"other", media_id="clip") == "MEDIA_ID_REUSED"
+        small = ann.send([_whole("ann", b"hi")])
+        page = ann.listed("ann", page_size=1)
+        assert (page.used_bytes, page.used_files, page.quota_bytes) == (len(DATA) + 2, 2, 2 * FILE_MAX)
+        assert [*page.media, *ann.listed("ann", page_token=page.next_page_token).media] == [
+            small.media,
+            stored.media,
+        ]
+        assert [ann.delete("ann", each) for each in ("a", "clip", "clip")] == [True, True, False]
+        assert refusal(other.download, "ann", "clip") == "MEDIA_NOT_FOUND"
+    site.assert_empty("ann")
+
+
+def _whole(user_id: str, data: bytes) -> Request:
+    request = first_request(user_id, data, media_id="a")
+    request.data = data
+    return request
+
+
+def test_a_bad_upload_over_grpc_gets_a_clear_error_and_leaves_nothing(site: Site) -> None:
+    first, corrupt = first_request("bob", DATA), DATA[:-1] + bytes([DATA[-1] ^ 1])
+    cases = [
+        ("MEDIA_TOO_LARGE", [first_request("bob", DATA * 2), *chunks(DATA * 2)]),
+        ("MEDIA_SIZE_MISMATCH", [first, *chunks(DATA[:-1])]),
+        ("MEDIA_SIZE_MISMATCH", [first, *chunks(DATA + DATA)]),
+        ("MEDIA_CHECKSUM_MISMATCH", [first, *chunks(corrupt)]),
+        ("INVALID_ARGUMENT", [first, Request(data=DATA[: MIB + 1])]),
+        ("INVALID_ARGUMENT", [first_request("bob", b"")]),
+        ("INVALID_ARGUMENT", [first_request("bob", b"x", sha256=b"")]),
+        ("INVALID_ARGUMENT", [first_request("bob", b"x", media_id="../x")]),
+        ("INVALID_ARGUMENT", [first_request("bob", b"x", mime_type="a/b\r\nSet-Cookie: x")]),
+        ("INVALID_ARGUMENT", []),
+        ("FORBIDDEN", [first_request("ann", b"x")]),
+    ]
+    with stub_of(site.cluster, site.cluster.node_ids[-1], site.user("bob")) as bob:
+        for reason, requests in cases:
+            assert refusal(bob.send, requests) == reason
+            assert site.objects() == set()
+            assert bob.listed("bob").used_files == 0
+        with bob.paused_upload(first, DATA[: 5 * MIB]) as call:
+            until(lambda: bool(site.objects()), "a part is stored")
+            call.cancel()
+        until(lambda: not bob.listed("bob").used_files, "the cancelled upload is released")
+    site.assert_empty("bob")
+
+
+def test_a_bad_upload_over_http_gets_a_clear_error_and_leaves_nothing(site: Site) -> None:
+    headers, path = bearer(site.user("cy")), f"/v1/users/cy/media?sha256={hashlib.sha256(DATA).hexdigest()}"
+    cases = [
+        (413, "MEDIA_TOO_LARGE", path, DATA * 2),
+        (400, "MEDIA_SIZE_MISMATCH", f"{path}&sizeBytes={len(DATA)}", iter([DATA[:-1]])),
+        (400, "MEDIA_SIZE_MISMATCH", f"{path}&sizeBytes={len(DATA)}", iter([DATA, DATA])),
+        (400, "MEDIA_CHECKSUM_MISMATCH", path, DATA[::-1]),
+        (400, "INVALID_ARGUMENT", path, iter([b"of unknown length"])),
+        (400, "INVALID_ARGUMENT", "/v1/users/cy/media", b"without a digest"),
+        (403, "FORBIDDEN", path.replace("cy", "ann", 1), DATA),
+    ]
+    for status, reason, target, body in cases:
+        answer = site.gateway.ask("POST", target, body, headers)
+        assert (answer.status, answer.json["reason"], answer.json["applied"]) == (status, reason, "no")
+        assert site.objects() == set()
+    with closing(site.gateway.connection()) as connection:
+        connection.request("POST", path, DATA[: 5 * MIB], headers | {"Content-Length": str(len(DATA))})
+        until(lambda: bool(site.objects()), "a part is stored")
+        connection.sock.shutdown(socket.SHUT_RDWR)
+    until(lambda: not site.admin.listed("cy").used_files, "the upload that was cut off is released")
+    site.assert_empty("cy")
+
+
+def test_the_quota_counts_unfinished_uploads_and_a_retry_only_once(site: Site) -> None:
+    first = first_request("di", DATA, media_id="retried")
+    with stub_of(site.cluster, 1, site.user("di")) as di:
+        assert post(site.gateway, "di", DATA, "mediaId=kept").status == 200
+        with di.paused_upload(first, DATA[: 5 * MIB], DATA[5 * MIB :]) as replaced:
+            refused = post(site.gateway, "di", DATA)
+            assert (refused.status, refused.json["reason"]) == (429, "MEDIA_QUOTA_EXCEEDED")
+            assert not di.upload("di", DATA, media_id="retried").duplicate
+        assert reason_of(replaced.exception()) == "MEDIA_UPLOAD_ABORTED"
+        assert post(site.gateway, "di", DATA, "mediaId=retried").json["duplicate"]
+        assert (di.listed("di").used_bytes, di.download("di", "retried")) == (2 * len(DATA), DATA)
+    erased = site.admin.admin.EraseUser(admin_pb2.EraseUserRequest(user_id="di"), **site.admin.options)
+    until(lambda: not site.admin.has_garbage(erased.erasure_id), "the erasure is complete")
+    assert site.objects() == set()
+    site.user("di")
+    site.assert_empty("di")
+
+
+def test_http_serves_ranges_and_grpc_passes_through_the_gateway(site: Site) -> None:
+    token = site.user("ed")
+    with grpc.insecure_channel(site.gateway.address) as channel:
+        relayed = Stub(channel, token)
+        relayed.upload("ed", DATA, media_id="voice", mime_type="audio/webm;codecs=opus")
+        assert relayed.download("ed", "voice") == DATA
+        assert refusal(relayed.upload, "ed", DATA * 2) == "MEDIA_TOO_LARGE"
+
+    def get(verb: str = "GET", **headers: str) -> Answer:
+        named = {name.replace("_", "-"): value for name, value in headers.items()}
+        return site.gateway.ask(verb, "/v1/users/ed/media/voice/content", None, bearer(token) | named)
+
+    size, etag = len(DATA), f'"{hashlib.sha256(DATA).hexdigest()}"'
+    whole = get()
+    assert (whole.status, whole.body, whole.headers["ETag"]) == (200, DATA, etag)
+    assert (whole.headers["Content-Type"], whole.headers["Accept-Ranges"]) == ("audio/webm", "bytes")
+    part = get(Range=f"bytes={4 * MIB - 1}-{4 * MIB}", If_Range=etag)
+    assert (part.status, part.body) == (206, DATA[4 * MIB - 1 : 4 * MIB + 1])
+    assert part.headers["Content-Range"] == f"bytes {4 * MIB - 1}-{4 * MIB}/{size}"
+    assert get(Range="bytes=-3").body == get(Range=f"bytes={size - 3}-").body == DATA[-3:]
+    beyond = get(Range=f"bytes={size}-")
+    assert (beyond.status, beyond.headers["Content-Range"]) == (416, f"bytes */{size}")
+    head = get("HEAD", Range="bytes=0-0", If_Range='"another"')
+    assert (head.status, head.headers["Content-Length"], head.body) == (200, str(size), b"")
+    assert get(If_None_Match=etag).status == 304
+    assert site.gateway.ask("DELETE", "/v1/users/ed/media/voice", None, bearer(token)).json["deleted"]
+    assert (get().status, get(If_None_Match=etag).status) == (404, 404)
+    site.assert_empty("ed")
+
+
+def test_a_message_shares_a_file_with_its_recipient_alone(site: Site) -> None:
+    fay, gus, hal = (site.user(name) for name in ("fay", "gus", "hal"))
+    page = b"<script>alert(1)</script>"
+    ref = post(site.gateway, "fay", page, "mediaId=page", fay, Content_Type="text/html").json["media"]["ref"]
+    path = "/v1/users/fay/media/page/content"
+
+    def get(token: str, target: str = path) -> Answer:
+        return site.gateway.ask("GET", target, None, bearer(token))
+
+    def send(token: str, to: str) -> Answer:
+        message = {"messageId": "m", "userId": to, "contentType": "CONTENT_TYPE_IMAGE", "media": ref}
+        return site.gateway.ask("POST", "/v1/messages", {"message": message}, bearer(token))
+
+    unknown = get(gus, path.replace("page", "none"))
+    assert (unknown.status, get(gus).body) == (404, unknown.body)
+    assert send(hal, "hal").json["reason"] == "MEDIA_NOT_FOUND"
+    assert send(fay, "gus").status == 200
+    assert (get(gus).body, get(hal).status, get(hal, f"{path}?viewerId=gus").status) == (page, 404, 403)
+    assert (get("", f"{path}?viewerId=hal").status, get("").status) == (404, 200), "as a service"
+    for verb, target in (("GET", "/v1/users/fay/media"), ("DELETE", "/v1/users/fay/media/page")):
+        assert site.gateway.ask(verb, target, None, bearer(gus)).status == 403
+    assert [get(each, "/v1/users/fay/media/page").json["media"]["references"] for each in (fay, gus)] == [
+        1,
+        0,
+    ]
+
+    issued = site.gateway.ask("POST", "/v1/tickets", None, bearer(gus))
+    cookie = {"Authorization": "", "Cookie": issued.headers.get_all("Set-Cookie")[0].partition(";")[0]}
+    shown = site.gateway.ask("GET", f"{path}?ticket={issued.json['ticket']}", None, cookie)
+    assert (shown.body, shown.headers["Content-Type"]) == (page, "application/octet-stream")
+    assert shown.headers["Content-Disposition"] == 'attachment; filename="page"'
+    assert shown.headers["X-Content-Type-Options"] == "nosniff"
+    assert shown.headers["Content-Security-Policy"].startswith("sandbox;")
+    assert (
+        site.gateway.ask("GET", f"/v1/users/gus/media?ticket={issued.json['ticket']}", None, cookie).status
+        == 401
+    )
+
+    assert site.admin.findings() == []
+    deletion = {"messageId": "m", "userId": "gus"}
+    assert site.gateway.ask("POST", "/v1/messages:delete", deletion, bearer(fay)).status == 200
+    assert get(gus).status == 404
+    site.assert_empty("fay")

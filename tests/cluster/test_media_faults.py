@@ -1,0 +1,183 @@
+"""Media through node failures, a misconfigured or damaged store, and a restore."""
+
+from __future__ import annotations
+
+import asyncio
+import http.client
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from kvraft.client import SyncClient
+from kvraft.testing import LocalCluster
+from tests.cluster.fronts import front
+from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, until
+from tests.cluster.media_site import MIB, content, files_in, first_request, post, reason_of, refusal, stub_of
+
+pytestmark = pytest.mark.slow
+
+DATA = content(5 * MIB)
+
+
+def register(endpoints: str) -> None:
+    with SyncClient(endpoints, timeout_s=PATIENCE_S) as client:
+        client.sessions.register_device("ann", "phone")
+
+
+def test_a_leader_killed_during_an_upload_leaves_nothing(tmp_path: Path) -> None:
+    with LocalCluster(flags=[f"--media-store={tmp_path}", "--media-upload-timeout-ms=2000"]) as cluster:
+        register(cluster.endpoints)
+        leader = cluster.leader()
+        with stub_of(cluster, leader) as dying, stub_of(cluster, leader % 3 + 1) as survivor:
+            dying.upload("ann", b"kept", media_id="kept")
+            kept = files_in(tmp_path)
+            with dying.paused_upload(first_request("ann", DATA), DATA[:-1]) as call:
+                until(lambda: files_in(tmp_path) > kept, "a part is being stored")
+                cluster.kill(leader)
+                assert call.exception() is not None
+            Path(min(files_in(tmp_path) - kept)).with_name("1#1").write_bytes(
+                b"a part that was being written"
+            )
+            until(lambda: files_in(tmp_path) == kept, "the parts are deleted")
+            until(lambda: not survivor.has_garbage(), "the garbage list is empty")
+            assert (survivor.listed("ann").used_bytes, survivor.download("ann", "kept")) == (4, b"kept")
+            assert survivor.findings() == []
+
+
+def test_a_stalled_upload_is_aborted(tmp_path: Path) -> None:
+    with LocalCluster(1, flags=[f"--media-store={tmp_path}", "--media-upload-timeout-ms=500"]) as cluster:
+        register(cluster.endpoints)
+        with stub_of(cluster, 1) as stub, stub.paused_upload(first_request("ann", DATA), DATA[:-1]) as call:
+            assert reason_of(call.exception()) == "MEDIA_UPLOAD_ABORTED"
+            assert (stub.listed("ann").used_files, files_in(tmp_path)) == (0, set())
+
+
+@pytest.mark.nightly
+def test_transfers_survive_the_failure_of_other_nodes(tmp_path: Path) -> None:
+    large = content(64 * MIB)
+    with LocalCluster(flags=[f"--media-store={tmp_path}"]) as cluster, front(cluster.endpoints) as gateway:
+        register(cluster.endpoints)
+        leader = cluster.leader()
+        first = first_request("ann", large, media_id="f")
+        with stub_of(cluster, leader % 3 + 1) as stub:
+            with stub.paused_upload(first, large[:MIB], large[MIB:]) as call:
+                cluster.kill(leader)
+            assert call.result().media.media_id == "f"
+        cluster.start(leader)
+        with closing(gateway.connection()) as connection:
+            connection.request("GET", "/v1/users/ann/media/f/content")
+            response = connection.getresponse()
+            received = response.read(MIB)
+            for node_id in cluster.node_ids:  # one of them is serving the download
+                with stub_of(cluster, node_id) as stub:
+                    assert stub.listed("ann").used_files == 1
+                cluster.kill(node_id)
+                cluster.start(node_id)
+            assert received + response.read() == large
+
+
+def test_private_directories_are_reported(tmp_path: Path) -> None:
+    async def story() -> None:
+        cluster = Cluster(tmp_path)
+        cluster.own_flags = {each: [f"--media-store={tmp_path / f'disk{each}'}"] for each in (1, 2)}
+        async with cluster, cluster.client() as client:
+            await client.sessions.register_device("ann", "phone")
+            await at_level_2(cluster)
+            with stub_of(cluster, 1) as first, stub_of(cluster, 2) as second, stub_of(cluster, 3) as unset:
+                assert refusal(unset.upload, "ann", DATA) == "MEDIA_STORE_MISCONFIGURED"
+                first.upload("ann", DATA, media_id="f")
+                for other in (second, unset):
+                    assert refusal(other.download, "ann", "f") == "MEDIA_STORE_MISCONFIGURED"
+                    assert refusal(other.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"
+                assert (first.download("ann", "f"), second.listed("ann").used_files) == (DATA, 1)
+            await cluster.said(2, "media store misconfigured")
+
+    asyncio.run(story())
+
+
+async def at_level_2(cluster: Cluster) -> None:
+    async def is_reached() -> bool:
+        return [each.feature_level for each in await cluster.statuses()] == [2] * len(cluster.members)
+
+    await eventually(is_reached, "every node is at feature level 2")
+
+
+def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+            await client.sessions.register_device("ann", "phone")
+            await at_level_2(cluster)
+            store, path = cluster.data_directory(1) / "media", "/v1/users/ann/media/f/content"
+            with stub_of(cluster, 1) as stub, front(cluster.endpoints) as gateway:
+                assert post(gateway, "ann", DATA, "mediaId=f").status == 200
+                first, second = sorted(map(Path, files_in(store)))
+                second.write_bytes(bytes(MIB))
+                assert refusal(stub.download, "ann", "f") == "MEDIA_LOST"
+                with pytest.raises(http.client.IncompleteRead):
+                    gateway.ask("GET", path)
+                second.write_bytes(b"short")
+                assert refusal(stub.download, "ann", "f", offset=4 * MIB + 10) == "MEDIA_LOST"
+                first.unlink()
+                lost = gateway.ask("GET", path)
+                assert (lost.status, lost.json["reason"]) == (410, "MEDIA_LOST")
+
+                shutil.rmtree(store)
+                assert refusal(stub.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"
+                stub.adopt()
+                assert stub.download("ann", stub.upload("ann", b"new").media.media_id) == b"new"
+
+    asyncio.run(story())
+
+
+def test_a_restored_cluster_changes_the_store_only_after_adopting_it(tmp_path: Path) -> None:
+    saved, store = tmp_path / "monday.kvraft", tmp_path / "media"
+    flag = f"--media-store={store}"
+
+    async def story() -> None:
+        async with Cluster(tmp_path / "old", nodes=1, flags=[flag]) as old, old.client() as client:
+            await client.sessions.register_device("ann", "phone")
+            await at_level_2(old)
+            with stub_of(old, 1) as original:
+                for name in ("kept", "gone", "contested"):
+                    original.upload("ann", name.encode(), media_id=name)
+                await run("kvctl", "--endpoints", old.endpoints, "backup", "create", saved)
+                original.upload("ann", b"later", media_id="later")
+                original.delete("ann", "gone")
+                until(lambda: not original.has_garbage(), "the original has deleted the object")
+
+                template = Cluster(tmp_path / "template", nodes=1)  # at other addresses
+                new, _ = await restore(saved, template, tmp_path / "new", "--accept-resurrection")
+                new.flags.append(flag)
+                async with new:
+                    with stub_of(new, 1) as restored:
+                        assert restored.download("ann", "kept") == b"kept"
+                        assert refusal(restored.download, "ann", "gone") == "MEDIA_LOST"
+                        assert restored.delete("ann", "contested")
+                        await new.said(1, "media garbage not collected")
+                        assert original.download("ann", "contested") == b"contested"
+                        assert refusal(restored.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"
+
+                        assert restored.adopt(delete_unknown=True) >= 1
+                        assert (len(files_in(store)), restored.download("ann", "kept")) == (1, b"kept")
+                        assert not restored.upload("ann", b"new").duplicate
+                        assert refusal(original.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"
+                        assert restored.findings() == []
+
+    asyncio.run(story())
+
+
+def test_feature_level_1_refuses_media(tmp_path: Path) -> None:
+    async def story() -> None:
+        cluster = Cluster(tmp_path, nodes=1)
+        cluster.programs[1] = ["version.py", "1"]
+        async with cluster:
+            with stub_of(cluster, 1) as stub:
+                assert refusal(stub.send, [first_request("ann", DATA)]) == "FEATURE_LEVEL"
+                assert (
+                    refusal(stub.download, "ann", "f") == refusal(stub.delete, "ann", "f") == "FEATURE_LEVEL"
+                )
+            assert not (cluster.data_directory(1) / "media").exists()
+
+    asyncio.run(story())
