@@ -31,8 +31,8 @@ Modules:
     auth                 authentication and RBAC
     kv/                  reads, writes, transactions and watches
     leases/              leases and automatic renewal
-    users/               devices, sessions, prekeys, contacts, groups, export and erasure
-    messaging/           sending, receiving and queue management
+    users/               devices, sessions, prekeys, contacts, groups, settings, export and erasure
+    messaging/           sending, receiving, queues, history and push
     recipes/             locks, elections and barriers
     sync/                the blocking client
     wire/                connections, batching, retries and failover
@@ -86,6 +86,7 @@ _NAMES = {
         "ClientClosed",
         "Compacted",
         "DeadlineExceeded",
+        "DeviceListStaleError",
         "FailedPrecondition",
         "FieldViolation",
         "InternalError",
@@ -127,14 +128,46 @@ _NAMES = {
         "RevokeLeaseResult",
     ),
     "listing": ("Listing",),
+    "messaging.events": (
+        "MembershipChange",
+        "MembershipChanged",
+        "MessageDeleted",
+        "MessageEdited",
+        "MessageEvent",
+        "MessagesRead",
+        "UnknownEvent",
+    ),
+    "messaging.history": (
+        "Conversation",
+        "ConversationPage",
+        "ConversationResult",
+        "HistoryEntry",
+        "HistoryPage",
+        "MarkReadResult",
+        "ReadMarker",
+    ),
     "messaging.message": ("ContentType", "Delivery", "Media", "Message", "OutgoingMessage", "Receipt"),
+    "messaging.push": (
+        "AcknowledgePushResult",
+        "DeletePushTokenResult",
+        "LeasePushResult",
+        "PushAlert",
+        "PushEntry",
+        "PushOutcome",
+        "PushResult",
+        "PushToken",
+        "PushTokenList",
+        "SetPushTokenResult",
+    ),
     "messaging.receiver": ("ReceivedMessage", "Receiver"),
     "messaging.results": (
         "AcknowledgeResult",
         "DeadLetter",
         "DeadLetterPage",
         "DeleteDeadLettersResult",
+        "DeleteMessageResult",
         "DeviceResult",
+        "EditMessageResult",
         "PullResult",
         "PurgeQueueResult",
         "Queue",
@@ -154,7 +187,7 @@ _NAMES = {
     "sync.lease": ("SyncHeldLease",),
     "sync.messages": ("SyncReceivedMessage", "SyncReceiver"),
     "sync.recipes": ("SyncBarrier", "SyncElection", "SyncLeadership", "SyncLock"),
-    "sync.sessions": ("SyncGateway", "SyncSessionWatch"),
+    "sync.sessions": ("SyncGateway", "SyncPresenceWatch", "SyncSessionWatch"),
     "sync.watch": ("SyncWatch",),
     "users.admin": (
         "AuditAction",
@@ -208,6 +241,7 @@ _NAMES = {
         "TakePrekeysResult",
         "UploadPrekeysResult",
     ),
+    "users.presence_watch": ("PresenceBatch", "PresenceWatch"),
     "users.session_results": (
         "CloseSessionResult",
         "Device",
@@ -225,6 +259,7 @@ _NAMES = {
     ),
     "users.session_watch": ("SessionEvent", "SessionEventBatch", "SessionEventKind", "SessionWatch"),
     "users.sessions": ("Gateway",),
+    "users.settings": ("PresenceVisibility", "Retention", "SettingsResult", "UserSettings"),
     "wire.links": ("TlsFiles",),
 }
 """The exports of each module, imported on first use. `make docs` generates `__init__.pyi` from this table."""

@@ -36,6 +36,7 @@ from kvraft.client.errors import AlreadyExists
 from kvraft.client.errors import ClientClosed
 from kvraft.client.errors import Compacted
 from kvraft.client.errors import DeadlineExceeded
+from kvraft.client.errors import DeviceListStaleError
 from kvraft.client.errors import FailedPrecondition
 from kvraft.client.errors import FieldViolation
 from kvraft.client.errors import InternalError
@@ -83,19 +84,45 @@ from kvraft.client.leases.results import Lease
 from kvraft.client.leases.results import LeasePage
 from kvraft.client.leases.results import RevokeLeaseResult
 from kvraft.client.listing import Listing
+from kvraft.client.messaging.events import MembershipChange
+from kvraft.client.messaging.events import MembershipChanged
+from kvraft.client.messaging.events import MessageDeleted
+from kvraft.client.messaging.events import MessageEdited
+from kvraft.client.messaging.events import MessageEvent
+from kvraft.client.messaging.events import MessagesRead
+from kvraft.client.messaging.events import UnknownEvent
+from kvraft.client.messaging.history import Conversation
+from kvraft.client.messaging.history import ConversationPage
+from kvraft.client.messaging.history import ConversationResult
+from kvraft.client.messaging.history import HistoryEntry
+from kvraft.client.messaging.history import HistoryPage
+from kvraft.client.messaging.history import MarkReadResult
+from kvraft.client.messaging.history import ReadMarker
 from kvraft.client.messaging.message import ContentType
 from kvraft.client.messaging.message import Delivery
 from kvraft.client.messaging.message import Media
 from kvraft.client.messaging.message import Message
 from kvraft.client.messaging.message import OutgoingMessage
 from kvraft.client.messaging.message import Receipt
+from kvraft.client.messaging.push import AcknowledgePushResult
+from kvraft.client.messaging.push import DeletePushTokenResult
+from kvraft.client.messaging.push import LeasePushResult
+from kvraft.client.messaging.push import PushAlert
+from kvraft.client.messaging.push import PushEntry
+from kvraft.client.messaging.push import PushOutcome
+from kvraft.client.messaging.push import PushResult
+from kvraft.client.messaging.push import PushToken
+from kvraft.client.messaging.push import PushTokenList
+from kvraft.client.messaging.push import SetPushTokenResult
 from kvraft.client.messaging.receiver import ReceivedMessage
 from kvraft.client.messaging.receiver import Receiver
 from kvraft.client.messaging.results import AcknowledgeResult
 from kvraft.client.messaging.results import DeadLetter
 from kvraft.client.messaging.results import DeadLetterPage
 from kvraft.client.messaging.results import DeleteDeadLettersResult
+from kvraft.client.messaging.results import DeleteMessageResult
 from kvraft.client.messaging.results import DeviceResult
+from kvraft.client.messaging.results import EditMessageResult
 from kvraft.client.messaging.results import PullResult
 from kvraft.client.messaging.results import PurgeQueueResult
 from kvraft.client.messaging.results import Queue
@@ -124,6 +151,7 @@ from kvraft.client.sync.recipes import SyncElection
 from kvraft.client.sync.recipes import SyncLeadership
 from kvraft.client.sync.recipes import SyncLock
 from kvraft.client.sync.sessions import SyncGateway
+from kvraft.client.sync.sessions import SyncPresenceWatch
 from kvraft.client.sync.sessions import SyncSessionWatch
 from kvraft.client.sync.watch import SyncWatch
 from kvraft.client.users.admin import AuditAction
@@ -171,6 +199,8 @@ from kvraft.client.users.prekeys import PrekeySet
 from kvraft.client.users.prekeys import TakenPrekey
 from kvraft.client.users.prekeys import TakePrekeysResult
 from kvraft.client.users.prekeys import UploadPrekeysResult
+from kvraft.client.users.presence_watch import PresenceBatch
+from kvraft.client.users.presence_watch import PresenceWatch
 from kvraft.client.users.session_results import CloseSessionResult
 from kvraft.client.users.session_results import Device
 from kvraft.client.users.session_results import DeviceList
@@ -189,11 +219,16 @@ from kvraft.client.users.session_watch import SessionEventBatch
 from kvraft.client.users.session_watch import SessionEventKind
 from kvraft.client.users.session_watch import SessionWatch
 from kvraft.client.users.sessions import Gateway
+from kvraft.client.users.settings import PresenceVisibility
+from kvraft.client.users.settings import Retention
+from kvraft.client.users.settings import SettingsResult
+from kvraft.client.users.settings import UserSettings
 from kvraft.client.wire.links import TlsFiles
 
 __all__ = [
     "Aborted",
     "Access",
+    "AcknowledgePushResult",
     "AcknowledgeResult",
     "AddMemberResult",
     "AddMembersResult",
@@ -227,6 +262,9 @@ __all__ = [
     "ContactPage",
     "ContactUpdate",
     "ContentType",
+    "Conversation",
+    "ConversationPage",
+    "ConversationResult",
     "CountResult",
     "CreateTokenResult",
     "DeadLetter",
@@ -236,14 +274,18 @@ __all__ = [
     "DeleteContactResult",
     "DeleteDeadLettersResult",
     "DeleteGroupResult",
+    "DeleteMessageResult",
+    "DeletePushTokenResult",
     "DeleteRange",
     "DeleteRangeResult",
     "DeleteResult",
     "Delivery",
     "Device",
     "DeviceList",
+    "DeviceListStaleError",
     "DevicePrekeys",
     "DeviceResult",
+    "EditMessageResult",
     "Election",
     "EraseUserResult",
     "Erasure",
@@ -268,6 +310,8 @@ __all__ = [
     "GroupRole",
     "Header",
     "HeldLease",
+    "HistoryEntry",
+    "HistoryPage",
     "InternalError",
     "InvalidArgument",
     "Issuer",
@@ -285,15 +329,23 @@ __all__ = [
     "LeaseLost",
     "LeaseNotFound",
     "LeasePage",
+    "LeasePushResult",
     "Linearizable",
     "Listing",
     "Load",
     "Lock",
     "LogHash",
+    "MarkReadResult",
     "Media",
     "Member",
     "MemberPage",
+    "MembershipChange",
+    "MembershipChanged",
     "Message",
+    "MessageDeleted",
+    "MessageEdited",
+    "MessageEvent",
+    "MessagesRead",
     "NotFound",
     "OpenMode",
     "OpenSessionResult",
@@ -308,10 +360,19 @@ __all__ = [
     "PrekeyCountsResult",
     "PrekeySet",
     "Presence",
+    "PresenceBatch",
     "PresenceResult",
+    "PresenceVisibility",
+    "PresenceWatch",
     "Principal",
     "PullResult",
     "PurgeQueueResult",
+    "PushAlert",
+    "PushEntry",
+    "PushOutcome",
+    "PushResult",
+    "PushToken",
+    "PushTokenList",
     "Put",
     "PutResult",
     "Queue",
@@ -322,6 +383,7 @@ __all__ = [
     "RangeResult",
     "RangeStream",
     "Rates",
+    "ReadMarker",
     "Receipt",
     "ReceivedMessage",
     "Receiver",
@@ -332,6 +394,7 @@ __all__ = [
     "RemoveMembersResult",
     "Resource",
     "ResourceExhausted",
+    "Retention",
     "RevokeLeaseResult",
     "RevokeSessionsResult",
     "Role",
@@ -344,7 +407,9 @@ __all__ = [
     "SessionEventKind",
     "SessionPage",
     "SessionWatch",
+    "SetPushTokenResult",
     "SetRoleResult",
+    "SettingsResult",
     "Stale",
     "StateCheck",
     "Status",
@@ -356,6 +421,7 @@ __all__ = [
     "SyncIterator",
     "SyncLeadership",
     "SyncLock",
+    "SyncPresenceWatch",
     "SyncReceivedMessage",
     "SyncReceiver",
     "SyncSessionWatch",
@@ -371,6 +437,7 @@ __all__ = [
     "Unauthenticated",
     "Unavailable",
     "UnblockResult",
+    "UnknownEvent",
     "UpdateContactResult",
     "UpdateContactsResult",
     "UpdateMemberResult",
@@ -378,6 +445,7 @@ __all__ = [
     "UserExport",
     "UserGroup",
     "UserGroupPage",
+    "UserSettings",
     "Users",
     "Watch",
     "WhoAmIResult",

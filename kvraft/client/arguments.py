@@ -51,6 +51,12 @@ def checked(cls: ClassT) -> ClassT:
     return cls
 
 
+def check_number(name: str, value: float, least: float, most: float) -> None:
+    """Raises ValueError unless a number lies between its ends; NaN does not."""
+    if not least <= value <= most:
+        raise ValueError(f"{name} is {value:,}: expected {least:,} to {most:,}")
+
+
 def _checking(function: _Function, *, skip_first: bool, name: str | None = None) -> _Function:
     """Returns the function behind a check. Its annotations are read at its first call, when all names are
     known."""
@@ -253,6 +259,8 @@ def _rule(annotation: Any) -> Rule:
         return functools.partial(_row, tuple(map(_rule, parts)))
     if origin in (Sequence, tuple, list):
         return functools.partial(_sequence, _rule(parts[0]), _words(parts[0]))
+    if origin is Mapping:
+        return functools.partial(_mapping, _rule(parts[0]), _rule(parts[1]))
     if isinstance(annotation, type) and issubclass(annotation, Enum):
         return functools.partial(_enum, annotation)
     kind = origin or annotation
@@ -291,6 +299,15 @@ def _sequence(rule: Rule, words: str, value: object, where: str) -> tuple[Any, .
     if isinstance(value, str | bytes | bytearray | memoryview | Mapping) or not isinstance(value, Iterable):
         raise _wrong(where, value, f"a list of {words}")
     return tuple([rule(each, f"{where}[{position}]") for position, each in enumerate(value)])
+
+
+def _mapping(key_rule: Rule, value_rule: Rule, value: object, where: str) -> dict[Any, Any]:
+    if not isinstance(value, Mapping):
+        raise _wrong(where, value, "a dict")
+    return {
+        key_rule(key, f"{where} key {key!r}"): value_rule(each, f"{where}[{key!r}]")
+        for key, each in value.items()
+    }
 
 
 def _row(rules: tuple[Rule, ...], value: object, where: str) -> tuple[Any, ...]:

@@ -45,6 +45,8 @@ class Resource(StrEnum):
     """The RBAC configuration."""
     ALL_DATA = "all-data"
     """All stored data. Backups require read access to it."""
+    PUSH_FEED = "push-feed"
+    """The feed of offline devices and their push tokens. A push worker requires write access to it."""
 
 
 _ACCESSES = {
@@ -56,6 +58,7 @@ _RESOURCES = {
     Resource.CLUSTER: operation_pb2.RESOURCE_CLUSTER,
     Resource.AUTH: operation_pb2.RESOURCE_AUTH,
     Resource.ALL_DATA: operation_pb2.RESOURCE_ALL_DATA,
+    Resource.PUSH_FEED: operation_pb2.RESOURCE_PUSH_FEED,
 }
 _ACCESS_OF = {number: access for access, number in _ACCESSES.items()}
 _RESOURCE_OF = {number: resource for resource, number in _RESOURCES.items()}

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     from kvraft.client.cluster import Cluster
     from kvraft.client.kv.keyspace import Kv
     from kvraft.client.leases.leases import Leases
+    from kvraft.client.messaging.history import History
     from kvraft.client.messaging.messages import Messages
+    from kvraft.client.messaging.push import Push
     from kvraft.client.messaging.receive_stream import ReceiveStream
     from kvraft.client.recipes import Barrier, Election, Lock
     from kvraft.client.users.admin import Admin
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
     from kvraft.client.users.groups import Groups
     from kvraft.client.users.prekeys import Prekeys
     from kvraft.client.users.sessions import Sessions
+    from kvraft.client.users.settings import Settings
 
 
 class _Shared:
@@ -151,6 +154,27 @@ class Client:
         return Messages(
             self._failover, self._pipeline, self.sessions, self._shared.receive_stream, self._releases
         )
+
+    @lazily
+    def history(self) -> History:
+        """Conversation history, read markers and unread counts."""
+        from kvraft.client.messaging.history import History
+
+        return History(self._failover, self._pipeline)
+
+    @lazily
+    def push(self) -> Push:
+        """Push tokens and the push feed."""
+        from kvraft.client.messaging.push import Push
+
+        return Push(self._failover, self._pipeline)
+
+    @lazily
+    def settings(self) -> Settings:
+        """Per-user settings."""
+        from kvraft.client.users.settings import Settings
+
+        return Settings(self._failover, self._pipeline)
 
     @lazily
     def auth(self) -> Auth:

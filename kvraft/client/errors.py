@@ -9,6 +9,7 @@ was under way when its session ended, where there is nothing to send again.)
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from kvraft.api.copyable import Copyable
@@ -137,6 +138,32 @@ class AlreadyExists(RefusedError):
 
 class FailedPrecondition(RefusedError):
     """A precondition of the call is not met."""
+
+
+class DeviceListStaleError(FailedPrecondition):
+    """`device_payloads` does not match the devices of the recipient and the sender. Nothing was queued.
+
+    Add the missing devices, remove the extra ones and send again. Both lists are empty if the error was
+    replayed for a retried request; send again to get them.
+    """
+
+    missing: list[tuple[str, str]]
+    """(user ID, device ID) of each device that has no payload."""
+    extra: list[tuple[str, str]]
+    """(user ID, device ID) of each payload that has no device."""
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        reason: str = "DEVICE_LIST_STALE",
+        applied: Applied = "no",
+        missing: Iterable[tuple[str, str]] = (),
+        extra: Iterable[tuple[str, str]] = (),
+    ) -> None:
+        super().__init__(message, reason=reason, applied=applied)
+        self.missing = list(missing)
+        self.extra = list(extra)
 
 
 class PermissionDenied(RefusedError):

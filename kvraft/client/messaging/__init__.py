@@ -1,8 +1,10 @@
 """The messaging API.
 
-message              message types
+message, events      message types; the content of EVENT messages
 messages             `client.messages`: sending, queues and dead letters
 results              result types
+history              `client.history`: conversations, their messages and read markers
+push                 `client.push`: push tokens and the push feed
 receiver             the message iterator for one device
 device_sessions      the session under which a receiver attaches
 receive_stream       multiplexes a client's receivers over one stream to the leader

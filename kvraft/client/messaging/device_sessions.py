@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 from typing import Protocol
 
+from kvraft.client.arguments import check_number
 from kvraft.client.errors import Aborted, ClientClosed, KvraftError, LeaseLost, Unavailable
-from kvraft.client.messaging.limits import EPOCH_MAX, check_number
+from kvraft.client.messaging.limits import EPOCH_MAX
 from kvraft.client.users.session_results import Session
 from kvraft.client.users.sessions import Gateway
 

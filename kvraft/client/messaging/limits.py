@@ -26,12 +26,6 @@ def check_text(name: str, value: str, bytes_max: int) -> None:
         raise ValueError(f"{name} has {size_bytes:,} bytes: expected at most {bytes_max:,}")
 
 
-def check_number(name: str, value: float, least: float, most: float) -> None:
-    """Raises ValueError unless a number lies between its ends; NaN does not."""
-    if not least <= value <= most:
-        raise ValueError(f"{name} is {value:,}: expected {least:,} to {most:,}")
-
-
 def _encoded(name: str, value: str) -> bytes:
     if not isinstance(value, str):
         raise TypeError(f"{name} is of type {type(value).__name__}: expected a str")

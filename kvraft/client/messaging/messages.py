@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from datetime import datetime
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from functools import partial
 
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
-from kvraft.client.arguments import checked
+from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.errors import (
     KvraftError,
 )
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.messaging.device_sessions import DeviceSession, GivenSession, OwnSession
-from kvraft.client.messaging.limits import check_number
-from kvraft.client.messaging.message import ContentType, Delivery, Media, OutgoingMessage
+from kvraft.client.messaging.message import (
+    ContentType,
+    Delivery,
+    Media,
+    OutgoingMessage,
+    body_of,
+    check_destination,
+    device_payloads_of,
+)
 from kvraft.client.messaging.receive_stream import ReceiveStream
 from kvraft.client.messaging.receiver import (
     WINDOW_BYTES,
@@ -29,6 +36,8 @@ from kvraft.client.messaging.results import (
     DeadLetter,
     DeadLetterPage,
     DeleteDeadLettersResult,
+    DeleteMessageResult,
+    EditMessageResult,
     PullResult,
     PurgeQueueResult,
     Queue,
@@ -101,12 +110,15 @@ class Messages:
         ephemeral: bool = False,
         request_receipt: bool = False,
         for_service: bool = False,
+        keep_history: bool = False,
+        copy_to_sender: bool = False,
+        device_payloads: Mapping[tuple[str, str], bytes] | None = None,
     ) -> SendResult:
         """Sends a message to a user or group; `OutgoingMessage` describes the arguments. On return, a stored
         message is durable on a majority of the nodes.
 
         Raises NotFound (USER_NOT_FOUND, GROUP_NOT_FOUND), ResourceExhausted (QUEUE_FULL), PermissionDenied
-        (NOT_MEMBER), InvalidArgument (MESSAGE_ID_REUSED) or ValueError.
+        (NOT_MEMBER), InvalidArgument (MESSAGE_ID_REUSED), DeviceListStaleError or ValueError.
         """
         return await self._send(
             OutgoingMessage(
@@ -127,6 +139,9 @@ class Messages:
                 ephemeral=ephemeral,
                 request_receipt=request_receipt,
                 for_service=for_service,
+                keep_history=keep_history,
+                copy_to_sender=copy_to_sender,
+                device_payloads=device_payloads,
             )
         )
 
@@ -178,7 +193,10 @@ class Messages:
     ) -> SendResult | KvraftError:
         if each.HasField("error"):
             error = pipeline_pb2.PipelineError(
-                code=each.error.code, reason=each.error.reason, message=each.error.message
+                code=each.error.code,
+                reason=each.error.reason,
+                message=each.error.message,
+                metadata=each.error.metadata,
             )
             endpoint = self._failover.endpoint.address
             return error_of_batch(error, call="SendMessage", writes=True, endpoint=endpoint)
@@ -195,6 +213,63 @@ class Messages:
             return SendResult.of(Header.of(sent.header), message_id, sent)
         header, response = await write(self._pipeline, "send_message", request)
         return SendResult.of(header, message_id, response)
+
+    async def edit(
+        self,
+        sender_id: str,
+        message_id: str,
+        *,
+        to: str = "",
+        group: str = "",
+        text: str | None = None,
+        payload: bytes = b"",
+        device_payloads: Mapping[tuple[str, str], bytes] | None = None,
+        revision: int = 0,
+        sender_device_id: str = "",
+    ) -> EditMessageResult:
+        """Replaces the payload of a message in the history and in every queue that still holds it. Each
+        device of the participants, except `sender_device_id`, also receives a `MessageEdited` event.
+
+        `to` or `group` is the message's destination. Its `revision` is required once it is 24 hours old.
+        Raises NotFound (MESSAGE_NOT_FOUND), DeviceListStaleError or ValueError.
+        """
+        check_destination(to, group)
+        request = message_pb2.EditMessageRequest(
+            message_id=message_id,
+            sender_id=sender_id,
+            device_id=sender_device_id,
+            user_id=to or None,
+            group_id=group or None,
+            revision=revision,
+            payload=body_of(text, payload),
+            device_payloads=device_payloads_of(device_payloads),
+        )
+        header, response = await write(self._pipeline, "edit_message", request)
+        return EditMessageResult(header, response.edit_time.ToDatetime(UTC))
+
+    async def delete(
+        self,
+        sender_id: str,
+        message_id: str,
+        *,
+        to: str = "",
+        group: str = "",
+        revision: int = 0,
+        sender_device_id: str = "",
+    ) -> DeleteMessageResult:
+        """Deletes a message for everyone: removes it from the queues, leaves a placeholder in the history and
+        sends a `MessageDeleted` event. Arguments and errors are as for `edit`."""
+        check_destination(to, group)
+        request = message_pb2.DeleteMessageRequest(
+            message_id=message_id,
+            sender_id=sender_id,
+            device_id=sender_device_id,
+            user_id=to or None,
+            group_id=group or None,
+            revision=revision,
+        )
+        header, response = await write(self._pipeline, "delete_message", request)
+        return DeleteMessageResult(header, response.deleted)
 
     # --- receiving ----------------------------------------------------------------------------
 

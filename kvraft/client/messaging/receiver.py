@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator
+from datetime import datetime
 
 from kvraft.api.limits import (
     DEVICE_ID_BYTES_MAX,
@@ -19,12 +20,12 @@ from kvraft.api.limits import (
     WINDOW_BYTES_MAX,
     WINDOW_MESSAGES_MAX,
 )
-from kvraft.client.arguments import checked
+from kvraft.client.arguments import check_number, checked
 from kvraft.client.errors import InternalError, KvraftError, OutcomeUnknown, RefusedError, Unavailable
 from kvraft.client.messaging.device_sessions import DeviceSession
+from kvraft.client.messaging.events import MessageEvent
 from kvraft.client.messaging.limits import (
     check_id,
-    check_number,
     check_text,
 )
 from kvraft.client.messaging.message import Delivery, Message
@@ -64,6 +65,16 @@ class ReceivedMessage:
     def text(self) -> str:
         """The payload as text."""
         return self.delivery.message.text
+
+    @property
+    def event(self) -> MessageEvent | None:
+        """The change that a message of type EVENT describes; otherwise None."""
+        return self.delivery.message.event
+
+    @property
+    def edit_time(self) -> datetime | None:
+        """When the message was last edited; None if it never was."""
+        return self.delivery.message.edit_time
 
     async def ack(self) -> None:
         """Acknowledges the message and waits until its removal from the queue is committed.

@@ -92,6 +92,20 @@ class SendResult:
 
 
 @dataclass(frozen=True, slots=True)
+class EditMessageResult:
+    header: Header
+    edit_time: datetime
+    """When the message was edited, in cluster time."""
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteMessageResult:
+    header: Header
+    deleted: bool
+    """False if the message had already been deleted."""
+
+
+@dataclass(frozen=True, slots=True)
 class PullResult:
     header: Header
     deliveries: tuple[Delivery, ...]

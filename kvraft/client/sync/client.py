@@ -20,12 +20,15 @@ if TYPE_CHECKING:
     from kvraft.client.sync.cluster import SyncCluster
     from kvraft.client.sync.contacts import SyncContacts
     from kvraft.client.sync.groups import SyncGroups
+    from kvraft.client.sync.history import SyncHistory
     from kvraft.client.sync.kv import SyncKv
     from kvraft.client.sync.lease import SyncLeases
     from kvraft.client.sync.messages import SyncMessages
     from kvraft.client.sync.prekeys import SyncPrekeys
+    from kvraft.client.sync.push import SyncPush
     from kvraft.client.sync.recipes import SyncBarrier, SyncElection, SyncLock
     from kvraft.client.sync.sessions import SyncSessions
+    from kvraft.client.sync.settings import SyncSettings
 
 
 class SyncClient:
@@ -108,6 +111,27 @@ class SyncClient:
         from kvraft.client.sync.messages import SyncMessages
 
         return SyncMessages(self._client.messages, self._thread)
+
+    @lazily
+    def history(self) -> SyncHistory:
+        """As `Client.history`, blocking."""
+        from kvraft.client.sync.history import SyncHistory
+
+        return SyncHistory(self._client.history, self._thread)
+
+    @lazily
+    def push(self) -> SyncPush:
+        """As `Client.push`, blocking."""
+        from kvraft.client.sync.push import SyncPush
+
+        return SyncPush(self._client.push, self._thread)
+
+    @lazily
+    def settings(self) -> SyncSettings:
+        """As `Client.settings`, blocking."""
+        from kvraft.client.sync.settings import SyncSettings
+
+        return SyncSettings(self._client.settings, self._thread)
 
     @lazily
     def auth(self) -> SyncAuth:

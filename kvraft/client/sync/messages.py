@@ -6,7 +6,9 @@ import asyncio
 import threading
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
+from datetime import datetime
 
+from kvraft.client.messaging.events import MessageEvent
 from kvraft.client.messaging.message import Message
 from kvraft.client.messaging.messages import Messages
 from kvraft.client.messaging.receiver import WINDOW_BYTES, WINDOW_MESSAGES, ReceivedMessage, Receiver
@@ -37,6 +39,16 @@ class SyncReceivedMessage:
     def text(self) -> str:
         """The payload as text."""
         return self.delivery.message.text
+
+    @property
+    def event(self) -> MessageEvent | None:
+        """The change that a message of type EVENT describes; otherwise None."""
+        return self.delivery.message.event
+
+    @property
+    def edit_time(self) -> datetime | None:
+        """When the message was last edited; None if it never was."""
+        return self.delivery.message.edit_time
 
     def ack(self) -> None:
         """Acknowledges the message, and waits until that is confirmed. Raises KvraftError."""
@@ -107,6 +119,8 @@ class SyncMessages(Blocking[Messages]):
     send = blocking(Messages.send)
     send_many = blocking(Messages.send_many)
     send_in_order = blocking(Messages.send_in_order)
+    edit = blocking(Messages.edit)
+    delete = blocking(Messages.delete)
     close = blocking(Messages.close)
     pull = blocking(Messages.pull)
     acknowledge = blocking(Messages.acknowledge)

@@ -7,12 +7,20 @@ from collections.abc import Sequence
 from kvraft.client.sync.blocking import Blocking, blocking
 from kvraft.client.sync.iterating import BlockingWatch, blocking_stream
 from kvraft.client.sync.lease import SyncHeld
+from kvraft.client.users.presence_watch import PresenceBatch
+from kvraft.client.users.session_results import Presence
 from kvraft.client.users.session_watch import SessionEvent, SessionEventBatch
 from kvraft.client.users.sessions import Gateway, Sessions
 
 
 class SyncSessionWatch(BlockingWatch[SessionEventBatch, SessionEvent]):
     """The blocking version of `SessionWatch`. Any thread can stop it with `close`."""
+
+    __slots__ = ()
+
+
+class SyncPresenceWatch(BlockingWatch[PresenceBatch, Presence]):
+    """The blocking version of `PresenceWatch`. Any thread can stop it with `close`."""
 
     __slots__ = ()
 
@@ -55,6 +63,10 @@ class SyncSessions(Blocking[Sessions]):
         """Watches the sessions of users, or of a lease, as `Sessions.watch`."""
         watch = self._service.watch(user_ids=user_ids, lease_id=lease_id, from_revision=from_revision)
         return SyncSessionWatch(watch, self._thread)
+
+    def watch_presence(self, viewer_id: str, user_ids: Sequence[str]) -> SyncPresenceWatch:
+        """Watches the presence of users, as `Sessions.watch_presence`."""
+        return SyncPresenceWatch(self._service.watch_presence(viewer_id, user_ids), self._thread)
 
     def gateway(self, address: str, ttl_s: float = 10.0) -> SyncGateway:
         """Returns a context manager that holds sessions. See `Sessions.gateway`."""

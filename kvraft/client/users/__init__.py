@@ -3,6 +3,8 @@
 sessions             `client.sessions`: devices, sessions, presence and gateways
 session_results      result types of `client.sessions`
 session_watch        watches on sessions
+presence_watch       presence subscriptions
+settings             `client.settings`: history retention and presence privacy
 prekeys              `client.prekeys`: keys for end-to-end encryption
 contacts             `client.contacts`: contacts and block lists
 groups               `client.groups`: groups and their members

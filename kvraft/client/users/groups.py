@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
 from functools import partial
@@ -14,6 +14,7 @@ from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
+from kvraft.client.users.settings import Retention
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
@@ -45,6 +46,11 @@ _ROLES = {
 _ROLE_OF = {number: role for role, number in _ROLES.items()}
 
 
+def role_of(number: group_pb2.GroupRole) -> GroupRole | None:
+    """Converts from the protobuf enum; None if it is unset or unknown."""
+    return _ROLE_OF.get(number)
+
+
 @dataclass(frozen=True, slots=True)
 class Group:
     group_id: str
@@ -59,6 +65,10 @@ class Group:
     """Version of the group and its membership, for conditional updates."""
     mod_revision: int
     """The revision that last modified the group or its membership."""
+    membership_events: bool = False
+    """Whether each change to the members is delivered to them as an event and stored in the history."""
+    history_retention: Retention = field(default_factory=Retention)
+    """Retention of the group's history."""
 
     @classmethod
     def of(cls, message: group_pb2.Group) -> Group:
@@ -70,6 +80,8 @@ class Group:
             message.create_time.ToDatetime(UTC),
             message.etag,
             message.mod_revision,
+            message.membership_events,
+            Retention.of(message.history_retention),
         )
 
 
@@ -177,15 +189,20 @@ class Groups:
         member_ids: Sequence[str] = (),
         title: str = "",
         data: bytes = b"",
+        membership_events: bool = False,
+        history_retention: Retention | None = None,
     ) -> GroupResult:
         """Creates a group (ID: 1 to 64 bytes) with an owner and at most 999 other members, who must all have
-        registered devices. Raises AlreadyExists, NotFound (USER_NOT_FOUND), or ResourceExhausted above 1,000
-        groups per user."""
+        registered devices. `Group` describes the other arguments. Raises AlreadyExists, NotFound
+        (USER_NOT_FOUND), or ResourceExhausted above 1,000 groups per user."""
         request = group_pb2.CreateGroupRequest(
             group={"group_id": group_id, "title": title, "data": data},
             owner_id=owner_id,
             member_ids=member_ids,
         )
+        request.group.membership_events = membership_events
+        if history_retention is not None:
+            request.group.history_retention.CopyFrom(history_retention.to_message())
         header, response = await write(self._pipeline, "create_group", request)
         return GroupResult(header, Group.of(response.group))
 
@@ -202,11 +219,13 @@ class Groups:
         *,
         title: str | Keep = KEEP,
         data: bytes | Keep = KEEP,
+        membership_events: bool | Keep = KEEP,
+        history_retention: Retention | Keep = KEEP,
         etag: str = "",
         actor_id: str = "",
     ) -> GroupResult:
-        """Updates the title (at most 256 bytes), the data (at most 4,096 bytes) or both. Omitted fields are
-        unchanged. Requires the admin role. Raises Aborted on an etag mismatch, or ValueError."""
+        """Updates the given fields of a group. The title has at most 256 bytes and the data at most 4,096.
+        Requires the admin role. Raises Aborted on an etag mismatch, or ValueError."""
         request = group_pb2.UpdateGroupRequest(group={"group_id": group_id}, etag=etag, actor_id=actor_id)
         if title is not KEEP:
             request.group.title = title
@@ -214,6 +233,12 @@ class Groups:
         if data is not KEEP:
             request.group.data = data
             request.update_mask.paths.append("data")
+        if membership_events is not KEEP:
+            request.group.membership_events = membership_events
+            request.update_mask.paths.append("membership_events")
+        if history_retention is not KEEP:
+            request.group.history_retention.CopyFrom(history_retention.to_message())
+            request.update_mask.paths.append("history_retention")
         if not request.update_mask.paths:
             raise ValueError(f"the update of group {group_id!r} sets no fields")
         header, response = await write(self._pipeline, "update_group", request)

@@ -18,6 +18,7 @@ from kvraft.client.listing import Listing, whole_list
 from kvraft.client.releases import Releases
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
+from kvraft.client.users.presence_watch import PresenceWatch
 from kvraft.client.users.session_results import (
     CloseSessionResult,
     Device,
@@ -210,6 +211,10 @@ class Sessions:
         )
         response = await self._failover.call(_PRESENCE, request)
         return PresenceResult(Header.of(response.header), tuple(map(Presence.of, response.presences)))
+
+    def watch_presence(self, viewer_id: str, user_ids: Sequence[str]) -> PresenceWatch:
+        """Watches the presence of 1 to 500 users, as visible to the viewer."""
+        return PresenceWatch(self._failover, viewer_id=viewer_id, user_ids=tuple(user_ids))
 
     def gateway(self, address: str, ttl_s: float = 10.0) -> Gateway:
         """Returns a context manager that holds sessions until the block exits or the process dies.

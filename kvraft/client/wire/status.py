@@ -9,6 +9,8 @@ says that the request never left this process or never reached the service.
 
 from __future__ import annotations
 
+import json
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 import grpc
@@ -20,6 +22,7 @@ from kvraft.client.errors import (
     AlreadyExists,
     Compacted,
     DeadlineExceeded,
+    DeviceListStaleError,
     FailedPrecondition,
     FieldViolation,
     InternalError,
@@ -87,6 +90,8 @@ class _Details:
     """Of COMPACTED."""
     is_unread: bool = False
     """Whether a node refused a stream before it had read anything of it."""
+    metadata: Mapping[str, str] | None = None
+    """Of the ErrorInfo."""
 
 
 def never_arrived(status: grpc.aio.AioRpcError, reason: str) -> bool:
@@ -128,6 +133,8 @@ def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     if not maybe_applied or error.applied == "unknown":
         return error
     text = f"{error} But an earlier attempt may have been applied, or may still be."
+    if isinstance(error, DeviceListStaleError):
+        return DeviceListStaleError(text, applied="unknown", missing=error.missing, extra=error.extra)
     if isinstance(
         error, RefusedError | InternalError
     ):  # perhaps because of that: who is removed is not there any more
@@ -151,6 +158,7 @@ def error_of_batch(
         applied="unknown" if error.maybe_applied else "no",
         retry_after_s=error.retry_after_ms / 1000 if error.retry_after_ms else None,
         violations=(FieldViolation(field, problem),) if field else (),
+        metadata=error.metadata,
     )
     return _error(
         CODES.get(error.code, grpc.StatusCode.UNKNOWN),
@@ -196,6 +204,9 @@ def _error(
             return LeaseExists(message)
         case Reason.COMPACTED:
             return Compacted(message, oldest_revision=details.oldest_revision)
+        case Reason.DEVICE_LIST_STALE:
+            missing, extra = (_devices(details, name) for name in ("missing_devices", "extra_devices"))
+            return DeviceListStaleError(message, missing=missing, extra=extra)
         case Reason.ANSWER_ERASED:
             return OutcomeUnknown(message, reason=reason)
     if code in _REFUSALS and applied == "no" and details.reason is not None:
@@ -232,6 +243,14 @@ _OUTCOME_CODES = frozenset(
     }
 )
 """Codes after which `applied` alone decides between OutcomeUnknown and the class of the code."""
+
+
+def _devices(details: _Details, name: str) -> list[tuple[str, str]]:
+    """Parses a JSON list of devices in the error's metadata; empty if it is absent or malformed."""
+    try:
+        return [(each["user_id"], each["device_id"]) for each in json.loads((details.metadata or {})[name])]
+    except (KeyError, TypeError, ValueError):
+        return []
 
 
 def _with_violations(message: str, violations: tuple[FieldViolation, ...]) -> str:
@@ -272,6 +291,7 @@ def _details_of(status: grpc.aio.AioRpcError) -> _Details:
     violations: tuple[FieldViolation, ...] = ()
     oldest_revision = 0
     is_unread = False
+    metadata: Mapping[str, str] | None = None
     for packed in rich.details:
         info = error_details_pb2.ErrorInfo()
         retry = error_details_pb2.RetryInfo()
@@ -283,6 +303,7 @@ def _details_of(status: grpc.aio.AioRpcError) -> _Details:
                 oldest = info.metadata.get("oldest_revision", "")
                 oldest_revision = int(oldest) if oldest.isdecimal() else 0
                 is_unread = UNREAD in info.metadata
+                metadata = info.metadata
             elif packed.Unpack(retry):
                 retry_after_s = retry.retry_delay.ToNanoseconds() / 1e9
             elif packed.Unpack(bad):
@@ -291,7 +312,7 @@ def _details_of(status: grpc.aio.AioRpcError) -> _Details:
             return _Details()
     if reason is None:
         return _Details()
-    return _Details(reason, applied, retry_after_s, violations, oldest_revision, is_unread)
+    return _Details(reason, applied, retry_after_s, violations, oldest_revision, is_unread, metadata)
 
 
 def _snake(name: str) -> str:

@@ -135,8 +135,12 @@ def required(method: Callable[..., Any]) -> dict[str, Any]:
     # One of two is to be given.
     if method.__qualname__ in ("Sessions.list", "Sessions.watch"):
         needed["lease_id"] = 5
-    if method.__qualname__ == "Messages.send":
+    if method.__qualname__ in ("Messages.send", "Messages.edit", "Messages.delete"):
         needed["to"] = "bob"
+    if "peer" in parameters_of(method):
+        needed["peer"] = "bob"
+    if method.__qualname__ == "Settings.update":
+        needed["presence_visibility"] = "nobody"
     if method.__qualname__ == "Groups.update":
         needed["title"] = "k"
     return needed

@@ -1,0 +1,110 @@
+"""Changes to a conversation, as carried by messages of type EVENT."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Literal
+
+from kvraft.client.users.groups import GroupRole, role_of
+from kvraft.v1 import message_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class MessageEdited:
+    """The sender edited an earlier message. The enclosing message carries the new payload."""
+
+    kind: Literal["edited"] = field(default="edited", init=False, repr=False)
+    message_id: str
+    """ID of the edited message."""
+    revision: int
+    """The revision at which the edited message was accepted."""
+
+
+@dataclass(frozen=True, slots=True)
+class MessageDeleted:
+    """The sender deleted an earlier message for everyone."""
+
+    kind: Literal["deleted"] = field(default="deleted", init=False, repr=False)
+    message_id: str
+    """ID of the deleted message."""
+    revision: int
+    """The revision at which the deleted message was accepted."""
+
+
+@dataclass(frozen=True, slots=True)
+class MessagesRead:
+    """The sender's read marker advanced: a read receipt, or an update from another of the user's devices."""
+
+    kind: Literal["read"] = field(default="read", init=False, repr=False)
+    through_revision: int
+    """The revision of the last message read."""
+
+
+class MembershipChange(StrEnum):
+    """The type of a change to the members of a group."""
+
+    UNKNOWN = "unknown"
+    """A value unknown to this client version."""
+    CREATED = "created"
+    ADDED = "added"
+    REMOVED = "removed"
+    LEFT = "left"
+    """The user left the group or was erased."""
+    ROLE_CHANGED = "role-changed"
+    DELETED = "deleted"
+    """The group and its history were deleted."""
+
+
+_CHANGES = {
+    message_pb2.MEMBERSHIP_CHANGE_CREATED: MembershipChange.CREATED,
+    message_pb2.MEMBERSHIP_CHANGE_ADDED: MembershipChange.ADDED,
+    message_pb2.MEMBERSHIP_CHANGE_REMOVED: MembershipChange.REMOVED,
+    message_pb2.MEMBERSHIP_CHANGE_LEFT: MembershipChange.LEFT,
+    message_pb2.MEMBERSHIP_CHANGE_ROLE_CHANGED: MembershipChange.ROLE_CHANGED,
+    message_pb2.MEMBERSHIP_CHANGE_DELETED: MembershipChange.DELETED,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class MembershipChanged:
+    """The members of a group changed. The enclosing message has no sender if no user acted."""
+
+    kind: Literal["membership"] = field(default="membership", init=False, repr=False)
+    change: MembershipChange
+    user_ids: tuple[str, ...]
+    """IDs of the members concerned."""
+    role: GroupRole | None = None
+    """With ROLE_CHANGED, the new role."""
+    new_owner_id: str = ""
+    """With LEFT, the member who became owner because the last owner was erased."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnknownEvent:
+    """An event unknown to this client version. Acknowledge and ignore it."""
+
+    kind: Literal["unknown"] = field(default="unknown", init=False, repr=False)
+
+
+MessageEvent = MessageEdited | MessageDeleted | MessagesRead | MembershipChanged | UnknownEvent
+"""The content of a message of type EVENT. Use `match`, or compare its `kind`."""
+
+
+def event_of(event: message_pb2.MessageEvent) -> MessageEvent:
+    """Converts from a protobuf message."""
+    match event.WhichOneof("event"):
+        case "edited":
+            return MessageEdited(event.edited.message_id, event.edited.revision)
+        case "deleted":
+            return MessageDeleted(event.deleted.message_id, event.deleted.revision)
+        case "read":
+            return MessagesRead(event.read.through_revision)
+        case "membership":
+            members = event.membership
+            change = _CHANGES.get(members.change, MembershipChange.UNKNOWN)
+            return MembershipChanged(
+                change, tuple(members.user_ids), role_of(members.role), members.new_owner_id
+            )
+        case _:
+            return UnknownEvent()

@@ -1,0 +1,267 @@
+"""Conversation history, read markers and unread counts."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+
+from kvraft.client.arguments import checked
+from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.listing import Listing, whole_list
+from kvraft.client.messaging.message import Message
+from kvraft.client.results import Header
+from kvraft.client.users.commands import write
+from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.method import Method
+from kvraft.client.wire.pipeline import Pipeline
+from kvraft.v1 import history_pb2
+
+_SERVICE = "/kvraft.v1.HistoryService/"
+_CONVERSATIONS = Method(_SERVICE + "ListConversations", history_pb2.ListConversationsResponse.FromString)
+_CONVERSATION = Method(_SERVICE + "GetConversation", history_pb2.GetConversationResponse.FromString)
+_HISTORY = Method(_SERVICE + "ListHistory", history_pb2.ListHistoryResponse.FromString)
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryEntry:
+    """A message or membership event in a conversation."""
+
+    revision: int
+    """The revision at which the message was accepted: its position in the conversation."""
+    message: Message
+    """The message with any edits applied. A deleted message keeps only its ID, sender and destination."""
+    accept_time: datetime
+    """When the message was accepted, in cluster time."""
+    deleted: bool
+    """Whether the sender deleted the message for everyone."""
+
+    @classmethod
+    def of(cls, entry: history_pb2.HistoryEntry) -> HistoryEntry:
+        return cls(
+            entry.revision, Message.of(entry.message), entry.accept_time.ToDatetime(UTC), entry.deleted
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Conversation:
+    """A conversation as one user sees it."""
+
+    peer_id: str
+    """ID of the other user; empty for a group."""
+    group_id: str
+    """ID of the group; empty for a direct conversation."""
+    last_entry: HistoryEntry | None
+    """The newest entry that the user can see."""
+    unread_count: int
+    """Number of messages after both the read marker and the user's own last message."""
+    read_revision: int
+    """The user's read marker: the revision of the last message marked as read (0: none)."""
+
+    @classmethod
+    def of(cls, message: history_pb2.Conversation) -> Conversation:
+        last = HistoryEntry.of(message.last_entry) if message.HasField("last_entry") else None
+        return cls(message.peer_id, message.group_id, last, message.unread_count, message.read_revision)
+
+
+@dataclass(frozen=True, slots=True)
+class ReadMarker:
+    """The position up to which another participant has read, according to their read receipts."""
+
+    user_id: str
+    read_revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class ConversationResult:
+    header: Header
+    conversation: Conversation
+    read_markers: tuple[ReadMarker, ...]
+    """Read markers of the other participants, ordered by user ID."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConversationPage:
+    header: Header
+    conversations: tuple[Conversation, ...]
+    """The conversations, most recently active first."""
+    next_page_token: str
+    """Token of the next page; empty on the last one."""
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryPage:
+    header: Header
+    entries: tuple[HistoryEntry, ...]
+    """The entries: oldest first if `after` was given, otherwise newest first."""
+    next_page_token: str
+    """Token of the next page; empty on the last one."""
+
+
+@dataclass(frozen=True, slots=True)
+class MarkReadResult:
+    header: Header
+    read_revision: int
+    """The resulting read marker."""
+    unread_count: int
+    """The resulting number of unread messages."""
+
+
+@checked
+class History:
+    """`client.history`: the messages sent with `keep_history`, by conversation.
+
+    Name a conversation with either `peer` (the other user) or `group`; otherwise a method raises ValueError.
+    Methods raise NotFound (USER_NOT_FOUND) for an unknown user, or another KvraftError.
+    """
+
+    __slots__ = ("_failover", "_pipeline")
+
+    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
+        self._failover = failover
+        self._pipeline = pipeline
+
+    async def conversations(
+        self,
+        user_id: str,
+        *,
+        page_size: int = 50,
+        page_token: str = "",
+        consistency: Consistency = LINEARIZABLE,
+    ) -> ConversationPage:
+        """Lists a user's conversations, most recently active first. Returns up to `page_size` (1 to 1,000)
+        items; pass the result's `next_page_token` as `page_token` to continue."""
+        level, min_revision = consistency_fields(consistency)
+        request = history_pb2.ListConversationsRequest(
+            user_id=user_id,
+            page_size=page_size,
+            page_token=page_token,
+            consistency=level,
+            min_revision=min_revision,
+        )
+        response = await self._failover.call(_CONVERSATIONS, request)
+        conversations = tuple(map(Conversation.of, response.conversations))
+        return ConversationPage(Header.of(response.header), conversations, response.next_page_token)
+
+    def all_conversations(
+        self, user_id: str, *, consistency: Consistency = LINEARIZABLE
+    ) -> Listing[Conversation]:
+        """Iterates over a user's conversations. One that receives a message during the iteration moves to
+        the front and may be missed."""
+        read = partial(self.conversations, user_id, consistency=consistency)
+        return whole_list(read, lambda page: page.conversations)
+
+    async def conversation(
+        self, user_id: str, *, peer: str = "", group: str = "", consistency: Consistency = LINEARIZABLE
+    ) -> ConversationResult:
+        """Returns one conversation with the read markers of its other participants. Raises NotFound
+        (CONVERSATION_NOT_FOUND) if the user has no history there."""
+        _check_conversation(peer, group)
+        level, min_revision = consistency_fields(consistency)
+        request = history_pb2.GetConversationRequest(
+            user_id=user_id,
+            peer_id=peer or None,
+            group_id=group or None,
+            consistency=level,
+            min_revision=min_revision,
+        )
+        response = await self._failover.call(_CONVERSATION, request)
+        markers = tuple(ReadMarker(each.user_id, each.read_revision) for each in response.read_markers)
+        return ConversationResult(Header.of(response.header), Conversation.of(response.conversation), markers)
+
+    async def messages(
+        self,
+        user_id: str,
+        *,
+        peer: str = "",
+        group: str = "",
+        before: int | None = None,
+        after: int | None = None,
+        page_size: int = 50,
+        page_token: str = "",
+        consistency: Consistency = LINEARIZABLE,
+    ) -> HistoryPage:
+        """Reads one page of a conversation, paginated like `conversations`.
+
+        By default the page starts at the newest message and goes backward. With `before`, it starts below
+        that revision. With `after`, it goes forward from that revision; `after=0` starts at the oldest
+        message. In a group, a user sees only the messages sent while they were a member.
+        """
+        _check_conversation(peer, group)
+        _check_range(before, after)
+        level, min_revision = consistency_fields(consistency)
+        request = history_pb2.ListHistoryRequest(
+            user_id=user_id,
+            peer_id=peer or None,
+            group_id=group or None,
+            direction=None if after is None else history_pb2.HISTORY_DIRECTION_FORWARD,
+            from_revision=before or after,
+            page_size=page_size,
+            page_token=page_token,
+            consistency=level,
+            min_revision=min_revision,
+        )
+        response = await self._failover.call(_HISTORY, request)
+        entries = tuple(map(HistoryEntry.of, response.entries))
+        return HistoryPage(Header.of(response.header), entries, response.next_page_token)
+
+    def all_messages(
+        self,
+        user_id: str,
+        *,
+        peer: str = "",
+        group: str = "",
+        before: int | None = None,
+        after: int | None = None,
+        consistency: Consistency = LINEARIZABLE,
+    ) -> Listing[HistoryEntry]:
+        """Iterates over a conversation in the order that `messages` describes."""
+        _check_conversation(peer, group)
+        _check_range(before, after)
+        read = partial(
+            self.messages,
+            user_id,
+            peer=peer,
+            group=group,
+            before=before,
+            after=after,
+            consistency=consistency,
+        )
+        return whole_list(read, lambda page: page.entries)
+
+    async def mark_read(
+        self,
+        user_id: str,
+        through_revision: int,
+        *,
+        peer: str = "",
+        group: str = "",
+        device_id: str = "",
+        suppress_receipt: bool = False,
+    ) -> MarkReadResult:
+        """Marks all messages up to a revision as read. The marker never moves back.
+
+        The user's devices other than `device_id` receive a `MessagesRead` event. So do the senders of the
+        newly read messages, unless `suppress_receipt` is set. Raises NotFound (CONVERSATION_NOT_FOUND).
+        """
+        _check_conversation(peer, group)
+        request = history_pb2.MarkReadRequest(
+            user_id=user_id,
+            peer_id=peer or None,
+            group_id=group or None,
+            through_revision=through_revision,
+            device_id=device_id,
+            suppress_receipt=suppress_receipt,
+        )
+        header, response = await write(self._pipeline, "mark_read", request)
+        return MarkReadResult(header, response.read_revision, response.unread_count)
+
+
+def _check_conversation(peer: str, group: str) -> None:
+    if bool(peer) == bool(group):
+        raise ValueError("name the conversation with exactly one of `peer` and `group`")
+
+
+def _check_range(before: int | None, after: int | None) -> None:
+    if before is not None and after is not None:
+        raise ValueError("pass `before` or `after`, not both")
