@@ -4,7 +4,8 @@
 the result. The client library, gRPC and rich are imported lazily to keep help and completion fast.
 
 - Dispatch: `groups` (lazy command lookup), `aliases` (other tools' names), `settings` (global options).
-- Arguments: `parameters` (types), `encoding` (bytes and text), `reading` (consistency), `grants` (RBAC).
+- Arguments: `parameters` (types), `encoding` (bytes and text), `reading` (consistency), `grants` (RBAC),
+  `retention` (history limits).
 - Cluster access: `connection` (the client), `endpoints` (per-node queries), `log_comparison`.
 - Output: `output` (text or JSON), `objects` (JSON conversion), `messages` (message formatting), `progress`,
   `files` (atomic writes).

@@ -103,7 +103,7 @@ def _tell(error: KvraftError, answers: Mapping[str, Status | KvraftError]) -> No
 
 
 def _failure(error: KvraftError) -> Failure:
-    from kvraft.client import InvalidArgument, ResourceExhausted
+    from kvraft.client import DeviceListStaleError, InvalidArgument, ResourceExhausted
 
     message = "\n".join([str(error), *getattr(error, "__notes__", [])])
     fields: dict[str, object] = {}
@@ -111,6 +111,10 @@ def _failure(error: KvraftError) -> Failure:
         fields["violations"] = [asdict(violation) for violation in error.violations]
     if isinstance(error, ResourceExhausted):
         fields["retry_after_s"] = error.retry_after_s
+    if isinstance(error, DeviceListStaleError):
+        for name, devices in (("missing", error.missing), ("extra", error.extra)):
+            fields[f"{name}_devices"] = [{"user_id": user, "device_id": device} for user, device in devices]
+            message += "".join(f"\n  {name}: {user}/{device}" for user, device in devices)
     return Failure(message, exit_code=_exit_code(error), reason=error.reason, applied=error.applied, **fields)
 
 

@@ -39,7 +39,8 @@ def parse(fields: Fields) -> OutgoingMessage:
     try:
         content_type = text_files.keyword(kind, ContentType) if kind else ContentType.TEXT
     except ValueError:
-        raise BadLineError(f"`type` is {kind!r}, not one of {', '.join(ContentType).upper()}") from None
+        kinds = ", ".join(each.name for each in ContentType if each is not ContentType.EVENT)
+        raise BadLineError(f"`type` is {kind!r}, not one of {kinds}") from None
     to, group = fields.identifier("to", ""), fields.identifier("group", "")
     if (to == "") == (group == ""):
         raise BadLineError("exactly one of `to` and `group` is required")

@@ -21,8 +21,8 @@ from kvctl.encoding import to_json
 _PLAIN = frozenset({str, int, bool, float, type(None)})
 _UINT64 = frozenset({"cluster_id", "state_digest"})
 _HASHES = frozenset({"sha256", "previous_sha256", "user_id_sha256"})
-_ONE_OF = frozenset({"user_id", "group_id"})
-"""A message is for a user or for a group; the other one is `null`."""
+_ONE_OF = frozenset({"user_id", "peer_id", "group_id"})
+"""A message or conversation is for a user or for a group; the other one is `null`."""
 
 
 def to_object(answer: Any, *, hexadecimal: bool, without: Collection[str] = ()) -> Any:

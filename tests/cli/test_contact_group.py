@@ -165,6 +165,8 @@ def test_groups_as_json(run: Run) -> None:
         "create_time": "2030-03-17T17:46:40+00:00",
         "etag": str(revision),
         "mod_revision": revision,
+        "membership_events": False,
+        "history_retention": {"max_age_s": None, "max_messages": None},
     }
     assert created["group"] == group
     shown = json.loads(run("group", "show", "g", "-o", "json").stdout)

@@ -27,7 +27,9 @@ from tests.cli.command_tree import commands, groups, named
 JWKS = Path(__file__).parents[1] / "cli" / "scripts" / "jwks.json"
 PATIENCE_S = 60
 USERS = ("ada", "alice", "bob", "carol", "cyd", "eve")
-GOES_ON = re.compile(r"kvctl (watch|elect|top$|session watch|lease keep-alive|msg receive .*--follow)\b")
+GOES_ON = re.compile(
+    r"kvctl (watch|elect|top$|session watch|lease keep-alive|msg receive .*--follow|presence .*--watch)\b"
+)
 ELSEWHERE = "tests/cluster/test_members.py changes clusters"
 RIGHTS = "tests/cluster/test_auth.py does: nobody else would come in any more"
 NOT_RUN = {
@@ -168,4 +170,4 @@ def _prepare(client: SyncClient) -> None:
     client.auth.update_principal("chat-service", ["service"])
     client.contacts.update("alice", ContactUpdate(contact_id="bob", display_name="Bob"))
     for _ in range(3):
-        client.messages.send("alice", to="bob", text="hello")
+        client.messages.send("alice", to="bob", text="hello", keep_history=True)

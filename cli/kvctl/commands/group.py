@@ -13,6 +13,7 @@ from kvctl.groups import CommandGroup
 from kvctl.output import Columns, Table, show, show_each
 from kvctl.parameters import BYTES
 from kvctl.reading import consistency_option
+from kvctl.retention import RetentionChange, describe, retention_options
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -29,6 +30,11 @@ _GROUPS: Columns[UserGroup] = {
     "ROLE": lambda each: each.role,
     "JOINED": lambda each: each.join_revision,
 }
+_EVENTS = click.option(
+    "--membership-events/--no-membership-events",
+    default=None,
+    help="Deliver each change to the members as an event, and store it in the history (new groups: off).",
+)
 
 
 def _actor_option(command: CommandT) -> CommandT:
@@ -63,9 +69,19 @@ def group() -> None:
 @click.option(
     "--data", type=BYTES, default="", metavar="DATA", help="Opaque application data to store with the group."
 )
+@_EVENTS
+@retention_options
 @pass_settings
 def create(
-    settings: Settings, *, group_id: str, owner_id: str, member_ids: tuple[str, ...], title: str, data: str
+    settings: Settings,
+    *,
+    group_id: str,
+    owner_id: str,
+    member_ids: tuple[str, ...],
+    title: str,
+    data: str,
+    membership_events: bool | None,
+    retention: RetentionChange | None,
 ) -> None:
     """Create a group.
 
@@ -74,6 +90,8 @@ def create(
     \b
     kvctl group create friends ada bob cyd --title "Old friends"
     """
+    from kvraft.client import Retention
+
     with connect(settings) as client:
         created = client.groups.create(
             group_id,
@@ -81,6 +99,8 @@ def create(
             member_ids=member_ids,
             title=title,
             data=from_typed(data, hexadecimal=settings.hex),
+            membership_events=bool(membership_events),
+            history_retention=None if retention is None else retention.applied_to(Retention),
         )
     show(settings, created, f"{created.group.member_count} members")
 
@@ -90,27 +110,43 @@ def create(
 @click.option("--title", metavar="TEXT", help="Display title of the group.")
 @click.option("--data", type=BYTES, metavar="DATA", help="Opaque application data to store with the group.")
 @click.option("--etag", default="", metavar="ETAG", help="Update only if the group has this etag.")
+@_EVENTS
+@retention_options
 @_actor_option
 @pass_settings
 def set_(
-    settings: Settings, *, group_id: str, title: str | None, data: str | None, etag: str, actor_id: str
+    settings: Settings,
+    *,
+    group_id: str,
+    title: str | None,
+    data: str | None,
+    etag: str,
+    membership_events: bool | None,
+    retention: RetentionChange | None,
+    actor_id: str,
 ) -> None:
-    """Update a group's title or data.
+    """Update a group's title, data or settings.
 
     Omitted fields are unchanged. With --as, the actor must be an admin or owner.
 
     \b
     kvctl group set family --title "The family"
+    kvctl group set family --membership-events --history-max-messages 10000
     """
     from kvraft.client import KEEP
 
-    if title is None and data is None:
-        raise click.UsageError("nothing to update; specify --title or --data")
+    if title is None and data is None and membership_events is None and retention is None:
+        raise click.UsageError("nothing to update; specify --title, --data or a setting")
     with connect(settings) as client:
+        limits = retention and retention.applied_to(
+            lambda: client.groups.get(group_id).group.history_retention
+        )
         updated = client.groups.update(
             group_id,
             title=KEEP if title is None else title,
             data=KEEP if data is None else from_typed(data, hexadecimal=settings.hex),
+            membership_events=KEEP if membership_events is None else membership_events,
+            history_retention=limits or KEEP,
             etag=etag,
             actor_id=actor_id,
         )
@@ -132,12 +168,15 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
     with connect(settings) as client:
         found = client.groups.get(group_id, consistency=consistency)
         members = list(client.groups.all_members(group_id, consistency=consistency))
+    limits = found.group.history_retention
     show(
         settings,
         {"header": found.header, "group": found.group, "members": members},
         f"title    {to_cell(found.group.title)}",
         f"data     {to_cell(found.group.data, hexadecimal=settings.hex)}",
         f"created  {found.group.create_time.isoformat()}",
+        *(["events   on"] if found.group.membership_events else []),
+        *([f"history  {describe(limits)}"] if limits.max_age_s or limits.max_messages else []),
         f"etag     {found.group.etag}",
         Table(_MEMBERS, members),
     )

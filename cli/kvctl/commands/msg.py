@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import secrets
-import sys
 from dataclasses import asdict
-from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
 import click
@@ -13,17 +10,17 @@ import click
 from kvctl.commands.msg_dead import dead
 from kvctl.commands.msg_export import export
 from kvctl.commands.msg_import import import_
+from kvctl.commands.msg_send import delete, edit, send
 from kvctl.connection import connect
-from kvctl.encoding import from_typed
 from kvctl.groups import CommandGroup
 from kvctl.messages import line
 from kvctl.output import Columns, print_note, show, show_each
-from kvctl.parameters import BYTES, POSITIVE, REVISION, TTL, Seconds
+from kvctl.parameters import POSITIVE, REVISION, Seconds
 from kvctl.reading import consistency_option
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import Consistency, Delivery, Queue, SendResult
+    from kvraft.client import Consistency, Delivery, Queue
 
 _QUEUES: Columns[Queue] = {
     "USER": lambda each: each.user_id,
@@ -34,8 +31,13 @@ _QUEUES: Columns[Queue] = {
     "DEAD": lambda each: each.dead_letters,
     "NEXT": lambda each: each.next_seq,
 }
-
-TYPES = ("text", "voice", "video", "image", "location", "opaque")
+_EPOCH = click.option(
+    "--epoch",
+    type=REVISION,
+    default=0,
+    metavar="EPOCH",
+    help="Epoch of the device's open session (default: 0, no session).",
+)
 
 
 @click.group(cls=CommandGroup)
@@ -51,108 +53,9 @@ def msg() -> None:
     """
 
 
-@msg.command(cls=Command)
-@click.argument("sender_id", metavar="SENDER")
-@click.argument("destination", metavar="TO")
-@click.argument("text", type=BYTES, required=False)
-@click.option("--group", is_flag=True, help="Treat TO as a group ID instead of a user ID.")
-@click.option(
-    "--id",
-    "message_id",
-    default="",
-    metavar="ID",
-    help="Message ID; retries with the same ID are deduplicated (default: generated).",
-)
-@click.option(
-    "--type",
-    "kind",
-    type=click.Choice(TYPES),
-    default="text",
-    show_default=True,
-    help="Content type of the message.",
-)
-@click.option("--media", metavar="URI", help="URI of an externally stored voice note, video or image.")
-@click.option("--conversation", default="", metavar="ID", help="Application-defined conversation ID.")
-@click.option(
-    "--ttl",
-    "ttl_s",
-    type=TTL,
-    metavar="SECONDS",
-    help="Expire the message this many seconds after it is queued (default: 30 days).",
-)
-@click.option(
-    "--delay", "delay_s", type=Seconds(), metavar="SECONDS", help="Delay delivery by this many seconds."
-)
-@click.option(
-    "--collapse-key",
-    default="",
-    metavar="KEY",
-    help="Replace an older queued message that has the same collapse key.",
-)
-@click.option(
-    "--ephemeral", is_flag=True, help="Deliver only to connected devices, without storing the message."
-)
-@click.option(
-    "--receipt", is_flag=True, help="Send a receipt to the sender's devices when the message is acknowledged."
-)
-@pass_settings
-def send(
-    settings: Settings,
-    *,
-    sender_id: str,
-    destination: str,
-    text: str | None,
-    group: bool,
-    message_id: str,
-    kind: str,
-    media: str | None,
-    conversation: str,
-    ttl_s: float | None,
-    delay_s: float | None,
-    collapse_key: str,
-    ephemeral: bool,
-    receipt: bool,
-) -> None:
-    """Send a message and print the outcome.
-
-    Without TEXT, the payload is read from stdin. The outcome is the one a service sees, so it reveals whether
-    the recipient has blocked the sender. Exits with code 1 if the user or group does not exist.
-
-    \b
-    kvctl msg send alice bob "hello"
-    kvctl msg send alice family "dinner?" --group --receipt
-    kvctl msg send alice bob "is typing" --ephemeral
-    """
-    if not destination:
-        raise click.UsageError("TO is empty: specify a user, or a group with --group")
-    message_id = message_id or secrets.token_hex(16)
-    payload = sys.stdin.buffer.read() if text is None else from_typed(text, hexadecimal=settings.hex)
-    with connect(settings) as client:
-        from kvraft.client import ContentType, Media, OutcomeUnknown
-
-        try:
-            sent = client.messages.send(
-                sender_id,
-                to="" if group else destination,
-                group=destination if group else "",
-                payload=payload,
-                content_type=ContentType(kind),
-                media=None if media is None else Media(uri=media),
-                message_id=message_id,
-                conversation_id=conversation,
-                ttl_s=ttl_s,
-                deliver_time=None if delay_s is None else datetime.now(UTC) + timedelta(seconds=delay_s),
-                collapse_key=collapse_key,
-                ephemeral=ephemeral,
-                request_receipt=receipt,
-                for_service=True,
-            )
-        except OutcomeUnknown as error:
-            error.add_note(
-                f"Retry with --id {message_id}; the message is deduplicated if it was already accepted."
-            )
-            raise
-    _show_sent(settings, sent)
+msg.add_command(send)
+msg.add_command(edit)
+msg.add_command(delete)
 
 
 @msg.command(cls=Command)
@@ -256,13 +159,7 @@ def pull(
     metavar="NUMBER",
     help="Acknowledge all messages up to and including this sequence number.",
 )
-@click.option(
-    "--epoch",
-    type=REVISION,
-    default=0,
-    metavar="EPOCH",
-    help="Epoch of the device's open session (default: 0, no session).",
-)
+@_EPOCH
 @pass_settings
 def ack(
     settings: Settings,
@@ -299,13 +196,7 @@ def ack(
     metavar="TEXT",
     help="Failure reason to store if the message becomes a dead letter.",
 )
-@click.option(
-    "--epoch",
-    type=REVISION,
-    default=0,
-    metavar="EPOCH",
-    help="Epoch of the device's open session (default: 0, no session).",
-)
+@_EPOCH
 @pass_settings
 def nack(
     settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...], reason: str, epoch: int
@@ -384,25 +275,3 @@ msg.add_command(export)
 def _show(settings: Settings, delivery: Delivery, *, numbered: bool = False) -> None:
     text = line(delivery.accept_time, delivery.message, hexadecimal=settings.hex)
     show(settings, delivery, f"{delivery.seq:>6}  {text}" if numbered else text)
-
-
-def _show_sent(settings: Settings, sent: SendResult) -> None:
-    again = " (sent before)" if sent.duplicate else ""
-    count = sent.queued_devices or 0
-    devices = f" for {count} device{'s' if count > 1 else ''}" if count else ""
-    results = sent.device_results or ()
-    full = [f"{each.user_id}/{each.device_id}" for each in results if each.queue_full]
-    show(
-        settings,
-        {
-            "header": sent.header,
-            "message_id": sent.message_id,
-            "accept_time": sent.accept_time,
-            "duplicate": sent.duplicate,
-            "outcome": sent.outcome,
-            "queued_devices": sent.queued_devices,
-            "device_results": results,
-        },
-        f"{sent.message_id}  {sent.outcome}{devices}{again}",
-        notes=[f"the queue of {each} is full" for each in full],
-    )

@@ -39,7 +39,7 @@ def export(settings: Settings, *, user_id: str, device_id: str, file: Path | Non
 
     Writes the queues of USER, or of all users, in delivery order for 'kvctl msg import'. The messages stay
     queued. A message appears once per device, identified by the `queue` field, but is sent only once on
-    import.
+    import. Events, such as edits and read markers, are not exported.
 
     \b
     kvctl msg export -f queued.jsonl.gz
@@ -73,7 +73,8 @@ def _lines(client: SyncClient, queue: Queue) -> Iterator[bytes]:
             queue.user_id, queue.device_id, max_messages=_PULLED, after_seq=after_seq
         )
         for delivery in pulled.deliveries:
-            yield render(delivery, queue.user_id, queue.device_id)
+            if delivery.message.event is None:
+                yield render(delivery, queue.user_id, queue.device_id)
         if not pulled.more:
             return
         after_seq = pulled.deliveries[-1].seq

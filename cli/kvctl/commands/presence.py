@@ -27,6 +27,7 @@ _COLUMNS: Columns[Presence] = {
 @click.option(
     "--viewer", "viewer_id", required=True, metavar="USER", help="User on whose behalf presence is requested."
 )
+@click.option("--watch", is_flag=True, help="Print each user's presence, then each change, until Ctrl-C.")
 @consistency_option
 @pass_settings
 def presence(
@@ -34,15 +35,34 @@ def presence(
     *,
     user_ids: tuple[str, ...],
     viewer_id: str,
+    watch: bool,
     consistency: Consistency,
 ) -> None:
     """Show the online status of up to 100 users.
 
-    A user who has blocked the viewer appears offline, with no last-seen date.
+    A user who has blocked the viewer, or hides their presence from them, appears offline with no last-seen
+    date. With --watch, the limit is 500 users, and the watch fails over between nodes.
 
     \b
     kvctl presence alice bob --viewer carol
+    kvctl presence alice bob --viewer carol --watch
     """
+    if watch:
+        _watch(settings, viewer_id, user_ids, consistency)
+        return
     with connect(settings) as client:
         found = client.sessions.presence(viewer_id, user_ids, consistency=consistency)
     show(settings, found, Table(_COLUMNS, found.presences))
+
+
+def _watch(settings: Settings, viewer_id: str, user_ids: tuple[str, ...], consistency: Consistency) -> None:
+    from kvraft.client import LINEARIZABLE
+
+    if consistency != LINEARIZABLE:
+        raise click.UsageError("--watch cannot be used with --consistency")
+    with connect(settings) as client, client.sessions.watch_presence(viewer_id, user_ids) as watch:
+        # Named, so that `with` closes it: a signal during its finalizer would print a traceback.
+        presences = iter(watch)
+        for each in presences:
+            cells = (value_of(each) for value_of in _COLUMNS.values())
+            show(settings, each, "\t".join(str(cell) for cell in cells if cell))

@@ -1,0 +1,230 @@
+"""kvctl history"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kvctl.connection import connect
+from kvctl.encoding import to_cell
+from kvctl.groups import CommandGroup
+from kvctl.messages import content, said
+from kvctl.output import Columns, Table, print_note, show, show_each
+from kvctl.parameters import POSITIVE, REVISION
+from kvctl.reading import consistency_option
+from kvctl.settings import Command, Settings, pass_settings
+
+if TYPE_CHECKING:
+    from kvraft.client import Consistency, Conversation, HistoryEntry, HistoryPage, ReadMarker
+
+_PAGE_SIZE_MAX = 1_000
+_PREVIEW_CHARACTERS = 60
+_MARKERS: Columns[ReadMarker] = {
+    "PARTICIPANT": lambda each: to_cell(each.user_id),
+    "READ THROUGH": lambda each: each.read_revision,
+}
+
+
+def _conversation_arguments(command: Callable[..., None]) -> Callable[..., None]:
+    """Adds USER, PEER and --group. The command receives them as the library's arguments, `conversation`."""
+
+    @wraps(command)
+    def with_conversation(*arguments: Any, user_id: str, peer_id: str, group: bool, **options: Any) -> None:
+        if not peer_id:
+            raise click.UsageError("PEER is empty: specify a user, or a group with --group")
+        conversation = {"user_id": user_id, "group" if group else "peer": peer_id}
+        command(*arguments, conversation=conversation, **options)
+
+    click.option("--group", is_flag=True, help="Treat PEER as a group ID instead of a user ID.")(
+        with_conversation
+    )
+    click.argument("peer_id", metavar="PEER")(with_conversation)
+    return click.argument("user_id", metavar="USER")(with_conversation)
+
+
+@click.group(cls=CommandGroup)
+def history() -> None:
+    """Read conversations and mark them as read.
+
+    The history holds the messages sent with --keep-history, independently of the device queues. A message's
+    position in its conversation is its revision.
+
+    \b
+    kvctl msg send alice bob "hello" --keep-history
+    kvctl history list bob
+    kvctl history show bob alice
+    """
+
+
+@history.command("list", cls=Command)
+@click.argument("user_id", metavar="USER")
+@consistency_option
+@pass_settings
+def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+    """List a user's conversations, newest first.
+
+    \b
+    kvctl history list bob
+    """
+    with connect(settings) as client:
+        found = list(client.history.all_conversations(user_id, consistency=consistency))
+    columns: Columns[Conversation] = {
+        "PEER": lambda each: to_cell(each.peer_id),
+        "GROUP": lambda each: to_cell(each.group_id),
+        "UNREAD": lambda each: each.unread_count,
+        "ACTIVE": lambda each: each.last_entry and each.last_entry.accept_time,
+        "LAST MESSAGE": lambda each: each.last_entry and _preview(settings, each.last_entry),
+    }
+    show_each(settings, found, columns)
+
+
+@history.command("show", cls=Command)
+@_conversation_arguments
+@click.option("--before", type=POSITIVE, metavar="REVISION", help="Print the messages before this revision.")
+@click.option(
+    "--after",
+    type=REVISION,
+    metavar="REVISION",
+    help="Print the messages after this revision (0: from the oldest).",
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1_000_000),
+    default=50,
+    show_default=True,
+    metavar="N",
+    help="Maximum number of messages to print.",
+)
+@consistency_option
+@pass_settings
+def show_(
+    settings: Settings,
+    *,
+    conversation: dict[str, Any],
+    before: int | None,
+    after: int | None,
+    limit: int,
+    consistency: Consistency,
+) -> None:
+    """Print the messages of a conversation.
+
+    Prints the most recent messages, or those next to --before or --after, oldest first and each with its
+    revision. In a group, USER sees only the messages sent while they were a member.
+
+    \b
+    kvctl history show bob alice
+    kvctl history show bob family --group --after 0 --limit 1000 -o json
+    """
+    if before is not None and after is not None:
+        raise click.UsageError("specify --before or --after, not both")
+    with connect(settings) as client:
+        read = partial(
+            client.history.messages, **conversation, before=before, after=after, consistency=consistency
+        )
+        found = list(_entries(read, limit + 1))
+    entries = sorted(found[:limit], key=lambda entry: entry.revision)
+    show_each(settings, entries, partial(_line, settings))
+    if len(found) > limit and not settings.as_json:
+        option = "--before" if after is None else "--after"
+        print_note(f"there are more messages; continue with {option} {found[limit - 1].revision}")
+
+
+@history.command(cls=Command)
+@_conversation_arguments
+@consistency_option
+@pass_settings
+def status(settings: Settings, *, conversation: dict[str, Any], consistency: Consistency) -> None:
+    """Show a conversation's unread count and markers.
+
+    The table lists how far the other participants have read. Exits with code 1 if USER has no history in the
+    conversation.
+
+    \b
+    kvctl history status bob alice
+    """
+    with connect(settings) as client:
+        found = client.history.conversation(**conversation, consistency=consistency)
+    last = found.conversation.last_entry
+    show(
+        settings,
+        found,
+        f"unread        {found.conversation.unread_count}",
+        f"read through  {found.conversation.read_revision}",
+        f"last message  {last.revision if last else 0}",
+        *([Table(_MARKERS, found.read_markers)] if found.read_markers else []),
+    )
+
+
+@history.command("mark-read", cls=Command)
+@_conversation_arguments
+@click.option(
+    "--through",
+    "through_revision",
+    type=POSITIVE,
+    metavar="REVISION",
+    help="Mark the messages up to and including this revision (default: all).",
+)
+@click.option(
+    "--device", "device_id", default="", metavar="DEVICE", help="The reader's device, which gets no event."
+)
+@click.option("--no-receipt", is_flag=True, help="Send no read receipt to other users.")
+@pass_settings
+def mark_read(
+    settings: Settings,
+    *,
+    conversation: dict[str, Any],
+    through_revision: int | None,
+    device_id: str,
+    no_receipt: bool,
+) -> None:
+    """Advance a user's read marker.
+
+    The user's devices and the senders of the newly read messages receive an event. The marker never moves
+    back. Exits with code 1 if USER has no history in the conversation.
+
+    \b
+    kvctl history mark-read bob alice
+    """
+    with connect(settings) as client:
+        if through_revision is None:
+            found = client.history.conversation(**conversation)
+            last = found.conversation.last_entry
+            through_revision = last.revision if last else found.header.revision
+        marked = client.history.mark_read(
+            **conversation,
+            through_revision=through_revision,
+            device_id=device_id,
+            suppress_receipt=no_receipt,
+        )
+    show(settings, marked, f"read through {marked.read_revision}; {marked.unread_count} unread")
+
+
+def _entries(read: Callable[..., HistoryPage], count: int) -> Iterator[HistoryEntry]:
+    """Yields the first `count` entries, reading no more than that."""
+    token = ""
+    while count > 0:
+        page = read(page_size=min(count, _PAGE_SIZE_MAX), page_token=token)
+        yield from page.entries
+        count -= len(page.entries)
+        if not (token := page.next_page_token):
+            return
+
+
+def _line(settings: Settings, entry: HistoryEntry) -> str:
+    when = entry.accept_time.astimezone().strftime("%Y-%m-%d %H:%M:%S")
+    message = entry.message
+    return (
+        f"{entry.revision:>8}  {when}  {to_cell(message.message_id)}  {said(message, _text(settings, entry))}"
+    )
+
+
+def _text(settings: Settings, entry: HistoryEntry) -> str:
+    return "<deleted>" if entry.deleted else content(entry.message, hexadecimal=settings.hex)
+
+
+def _preview(settings: Settings, entry: HistoryEntry) -> str:
+    text = f"{entry.message.sender_id or '-'}: {_text(settings, entry)}"
+    return text if len(text) <= _PREVIEW_CHARACTERS else f"{text[: _PREVIEW_CHARACTERS - 3]}..."

@@ -1,0 +1,250 @@
+"""kvctl msg send, edit and delete"""
+
+from __future__ import annotations
+
+import secrets
+import sys
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kvctl.connection import connect
+from kvctl.encoding import from_typed
+from kvctl.output import show
+from kvctl.parameters import BYTES, REVISION, TEXT, TTL, Seconds
+from kvctl.settings import Command, Settings, pass_settings
+
+if TYPE_CHECKING:
+    from kvraft.client import SendResult
+
+TYPES = ("text", "voice", "video", "image", "location", "opaque")
+DevicePayloads = tuple[tuple[str, str, str], ...]
+
+_GROUP = click.option("--group", is_flag=True, help="Treat TO as a group ID instead of a user ID.")
+_DEVICE = click.option(
+    "--device",
+    "sender_device_id",
+    default="",
+    metavar="DEVICE",
+    help="The sender's device, which receives no copy and no event.",
+)
+_DEVICE_PAYLOADS = click.option(
+    "--device-payload",
+    "device_payloads",
+    type=(TEXT, TEXT, BYTES),
+    multiple=True,
+    metavar="USER DEVICE DATA",
+    help="Payload for one device. Repeat it for each device of the recipient and each other device of the "
+    "sender; a different set exits with code 1.",
+)
+_REVISION = click.option(
+    "--revision",
+    type=REVISION,
+    default=0,
+    metavar="REVISION",
+    help="Revision of the message, as in 'kvctl history show'. Required once it is 24 hours old.",
+)
+
+
+@click.command(cls=Command)
+@click.argument("sender_id", metavar="SENDER")
+@click.argument("destination", metavar="TO")
+@click.argument("text", type=BYTES, required=False)
+@_GROUP
+@click.option(
+    "--id",
+    "message_id",
+    default="",
+    metavar="ID",
+    help="Message ID; retries with the same ID are deduplicated (default: generated).",
+)
+@click.option(
+    "--type",
+    "kind",
+    type=click.Choice(TYPES),
+    default="text",
+    show_default=True,
+    help="Content type of the message.",
+)
+@click.option("--media", metavar="URI", help="URI of an externally stored voice note, video or image.")
+@click.option(
+    "--conversation", "conversation_id", default="", metavar="ID", help="Application-defined conversation ID."
+)
+@click.option(
+    "--ttl",
+    "ttl_s",
+    type=TTL,
+    metavar="SECONDS",
+    help="Expire the message this many seconds after it is queued (default: 30 days).",
+)
+@click.option(
+    "--delay", "delay_s", type=Seconds(), metavar="SECONDS", help="Delay delivery by this many seconds."
+)
+@click.option(
+    "--collapse-key",
+    default="",
+    metavar="KEY",
+    help="Replace an older queued message that has the same collapse key.",
+)
+@click.option(
+    "--ephemeral", is_flag=True, help="Deliver only to connected devices, without storing the message."
+)
+@click.option(
+    "--receipt",
+    "request_receipt",
+    is_flag=True,
+    help="Send a receipt to the sender's devices when the message is acknowledged.",
+)
+@click.option("--keep-history", is_flag=True, help="Store the message in the conversation's history.")
+@click.option("--copy-to-sender", is_flag=True, help="Deliver a copy to the sender's other devices.")
+@_DEVICE
+@_DEVICE_PAYLOADS
+@pass_settings
+def send(
+    settings: Settings,
+    /,
+    *,
+    destination: str,
+    group: bool,
+    text: str | None,
+    device_payloads: DevicePayloads,
+    message_id: str,
+    kind: str,
+    media: str | None,
+    delay_s: float | None,
+    **options: Any,
+) -> None:
+    """Send a message and print the outcome.
+
+    Without TEXT or --device-payload, the payload is read from stdin. The outcome is the one a service sees,
+    so it reveals whether the recipient has blocked the sender. Exits with code 1 if the user or group does
+    not exist.
+
+    \b
+    kvctl msg send alice bob "hello"
+    kvctl msg send alice family "dinner?" --group --receipt
+    kvctl msg send alice bob "is typing" --ephemeral
+    kvctl msg send alice bob "hello" --keep-history --copy-to-sender --device phone
+    """
+    options |= _destination(destination, group=group) | _payloads(settings, text, device_payloads)
+    message_id = message_id or secrets.token_hex(16)
+    with connect(settings) as client:
+        from kvraft.client import ContentType, Media, OutcomeUnknown
+
+        try:
+            sent = client.messages.send(
+                content_type=ContentType(kind),
+                media=None if media is None else Media(uri=media),
+                message_id=message_id,
+                deliver_time=None if delay_s is None else datetime.now(UTC) + timedelta(seconds=delay_s),
+                for_service=True,
+                **options,
+            )
+        except OutcomeUnknown as error:
+            error.add_note(
+                f"Retry with --id {message_id}; the message is deduplicated if it was already accepted."
+            )
+            raise
+    _show_sent(settings, sent)
+
+
+@click.command(cls=Command)
+@click.argument("sender_id", metavar="SENDER")
+@click.argument("destination", metavar="TO")
+@click.argument("message_id", metavar="ID")
+@click.argument("text", type=BYTES, required=False)
+@_GROUP
+@_REVISION
+@_DEVICE
+@_DEVICE_PAYLOADS
+@pass_settings
+def edit(
+    settings: Settings,
+    /,
+    *,
+    destination: str,
+    group: bool,
+    text: str | None,
+    device_payloads: DevicePayloads,
+    **options: Any,
+) -> None:
+    """Replace the content of a sent message.
+
+    Changes the message in the history and in every queue, and sends an event to each device of the
+    participants. Without TEXT or --device-payload, the payload is read from stdin. Exits with code 1 if
+    SENDER has no such message.
+
+    \b
+    kvctl msg send alice bob "see you at 7" --id m7 --keep-history
+    kvctl msg edit alice bob m7 "see you at 8"
+    """
+    options |= _destination(destination, group=group) | _payloads(settings, text, device_payloads)
+    with connect(settings) as client:
+        edited = client.messages.edit(**options)
+    show(settings, edited, "edited")
+
+
+@click.command(cls=Command)
+@click.argument("sender_id", metavar="SENDER")
+@click.argument("destination", metavar="TO")
+@click.argument("message_id", metavar="ID")
+@_GROUP
+@_REVISION
+@_DEVICE
+@pass_settings
+def delete(settings: Settings, /, *, destination: str, group: bool, **options: Any) -> None:
+    """Delete a sent message for everyone.
+
+    Removes the message from every queue, leaves a placeholder in the history, and sends an event to each
+    device of the participants. Exits with code 1 if SENDER has no such message.
+
+    \b
+    kvctl msg send alice bob "wrong chat" --id m8
+    kvctl msg delete alice bob m8
+    """
+    options |= _destination(destination, group=group)
+    with connect(settings) as client:
+        result = client.messages.delete(**options)
+    show(settings, result, "deleted" if result.deleted else "already deleted")
+
+
+def _destination(destination: str, *, group: bool) -> dict[str, str]:
+    if not destination:
+        raise click.UsageError("TO is empty: specify a user, or a group with --group")
+    return {"group" if group else "to": destination}
+
+
+def _payloads(settings: Settings, text: str | None, device_payloads: DevicePayloads) -> dict[str, object]:
+    """Returns the library's arguments `payload` and `device_payloads`."""
+    by_device = {
+        (user_id, device_id): from_typed(data, hexadecimal=settings.hex)
+        for user_id, device_id, data in device_payloads
+    }
+    if len(by_device) < len(device_payloads):
+        raise click.UsageError("--device-payload names a device twice")
+    if text is None and not by_device:
+        return {"payload": sys.stdin.buffer.read()}
+    return {"payload": from_typed(text or "", hexadecimal=settings.hex), "device_payloads": by_device or None}
+
+
+def _show_sent(settings: Settings, sent: SendResult) -> None:
+    again = " (sent before)" if sent.duplicate else ""
+    count = sent.queued_devices or 0
+    devices = f" for {count} device{'s' if count > 1 else ''}" if count else ""
+    results = sent.device_results or ()
+    full = [f"{each.user_id}/{each.device_id}" for each in results if each.queue_full]
+    show(
+        settings,
+        {
+            "header": sent.header,
+            "message_id": sent.message_id,
+            "accept_time": sent.accept_time,
+            "duplicate": sent.duplicate,
+            "outcome": sent.outcome,
+            "queued_devices": sent.queued_devices,
+            "device_results": results,
+        },
+        f"{sent.message_id}  {sent.outcome}{devices}{again}",
+        notes=[f"the queue of {each} is full" for each in full],
+    )

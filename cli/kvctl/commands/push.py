@@ -1,0 +1,183 @@
+"""kvctl push"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from kvctl.connection import connect
+from kvctl.encoding import to_cell
+from kvctl.groups import CommandGroup
+from kvctl.output import Columns, show, show_each
+from kvctl.parameters import POSITIVE, Seconds
+from kvctl.reading import consistency_option
+from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
+
+if TYPE_CHECKING:
+    from kvraft.client import Consistency, PushEntry, PushToken
+
+_TOKENS: Columns[PushToken] = {
+    "DEVICE": lambda each: to_cell(each.device_id),
+    "PENDING": lambda each: each.pending,
+    "PROVIDER": lambda each: to_cell(each.provider),
+    "TOKEN": lambda each: to_cell(each.token),
+}
+_ENTRIES: Columns[PushEntry] = {
+    "USER": lambda each: to_cell(each.user_id),
+    "DEVICE": lambda each: to_cell(each.device_id),
+    "LEASE": lambda each: each.lease_revision,
+    "ATTEMPT": lambda each: each.attempt,
+    "WAITING": lambda each: each.waiting_messages,
+    "SENDER": lambda each: each.alert and to_cell(each.alert.sender_id),
+    "PROVIDER": lambda each: to_cell(each.provider),
+    "TOKEN": lambda each: to_cell(each.token),
+}
+
+
+@click.group(cls=CommandGroup)
+def push() -> None:
+    """Manage push tokens and read the push feed.
+
+    An offline device that has a push token and new messages has one entry in the feed. Workers lease entries,
+    notify the devices through a provider such as APNs or FCM, and acknowledge the entries.
+
+    \b
+    kvctl push set bob phone 740f4707bebcf74f --provider apns
+    kvctl push lease
+    """
+
+
+@push.command("set", cls=Command)
+@click.argument("user_id", metavar="USER")
+@click.argument("device_id", metavar="DEVICE")
+@click.argument("token")
+@click.option(
+    "--provider", default="", metavar="NAME", help="Name of the push provider, such as apns or fcm."
+)
+@pass_settings
+def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provider: str) -> None:
+    """Set or replace a device's push token.
+
+    Exits with code 1 if the device does not exist.
+
+    \b
+    kvctl push set bob phone 740f4707bebcf74f --provider apns
+    """
+    with connect(settings) as client:
+        result = client.push.set_token(user_id, device_id, token, provider=provider)
+    show(settings, result, "token set")
+
+
+@push.command("list", cls=Command)
+@click.argument("user_id", metavar="USER")
+@click.argument("device_id", metavar="[DEVICE]", default="")
+@consistency_option
+@pass_settings
+def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
+    """List the push tokens of a user's devices.
+
+    PENDING marks a device that has an entry in the feed.
+
+    \b
+    kvctl push list bob
+    """
+    with connect(settings) as client:
+        found = client.push.tokens(user_id, device_id, consistency=consistency)
+    show_each(settings, found.tokens, _TOKENS)
+
+
+@push.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@click.argument("device_id", metavar="DEVICE")
+@pass_settings
+def rm(settings: Settings, *, user_id: str, device_id: str) -> None:
+    """Delete a device's push token and feed entry.
+
+    \b
+    kvctl push rm bob phone
+    """
+    with connect(settings) as client:
+        result = client.push.delete_token(user_id, device_id)
+    show(settings, result, "deleted" if result.deleted else "the device has no token")
+
+
+@push.command(cls=Command)
+@click.option(
+    "--max",
+    "max_entries",
+    type=click.IntRange(1, PUSH_ENTRIES_MAX),
+    default=100,
+    show_default=True,
+    help="Maximum number of entries to lease.",
+)
+@click.option(
+    "--duration",
+    "lease_s",
+    type=Seconds(at_least=1, at_most=PUSH_LEASE_S_MAX),
+    default=30.0,
+    metavar="SECONDS",
+    help="Seconds until unacknowledged entries return to the feed (default: 30).",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=Seconds(),
+    default=0.0,
+    metavar="SECONDS",
+    help="Seconds to wait for an entry if none is available (default: 0).",
+)
+@pass_settings
+def lease(settings: Settings, *, max_entries: int, lease_s: float, wait_s: float) -> None:
+    """Lease and print the oldest entries of the feed.
+
+    Workers do not receive these entries until the lease expires. Report their outcomes with 'kvctl push ack'.
+
+    \b
+    kvctl push lease --max 10 --duration 60 -o json
+    """
+    with connect(settings) as client:
+        leased = client.push.lease(max_entries=max_entries, lease_s=lease_s, wait_s=wait_s)
+    show_each(settings, leased.entries, _ENTRIES)
+
+
+@push.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@click.argument("device_id", metavar="DEVICE")
+@click.argument("lease_revision", metavar="LEASE", type=POSITIVE)
+@click.option(
+    "--outcome",
+    type=click.Choice(["sent", "retry", "token-invalid"]),
+    default="sent",
+    show_default=True,
+    help="Outcome of the notification: retry returns the entry to the feed; token-invalid deletes the token.",
+)
+@click.option(
+    "--delay",
+    "delay_s",
+    type=Seconds(at_most=PUSH_LEASE_S_MAX),
+    default=0.0,
+    metavar="SECONDS",
+    help="With --outcome retry: seconds until the entry returns (default: 0).",
+)
+@pass_settings
+def ack(
+    settings: Settings, *, user_id: str, device_id: str, lease_revision: int, outcome: str, delay_s: float
+) -> None:
+    """Report the outcome of a leased entry.
+
+    LEASE is the number printed by 'kvctl push lease'. Nothing changes if that lease has expired.
+
+    \b
+    kvctl push ack bob phone 42
+    kvctl push ack bob phone 42 --outcome retry --delay 60
+    """
+    from kvraft.client import PushOutcome, PushResult
+
+    if delay_s and outcome != PushOutcome.RETRY:
+        raise click.UsageError("--delay needs --outcome retry")
+    result = PushResult(user_id, device_id, lease_revision, PushOutcome(outcome), delay_s)
+    with connect(settings) as client:
+        done = client.push.acknowledge([result])
+    show(settings, done, "acknowledged" if done.acknowledged else "no such lease; it may have expired")
