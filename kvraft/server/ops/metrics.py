@@ -13,7 +13,7 @@ from platform import python_version
 from typing import TYPE_CHECKING
 
 from kvraft.config.settings import ServerConfig
-from kvraft.machine.users import media_rows
+from kvraft.machine.users import media_rows, push_feed, timers
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.alarms import name_of
 from kvraft.node.disk import ThreadedDisk
@@ -32,6 +32,9 @@ if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
     from kvraft.server.scheduled_backups import ScheduledBackups
+
+PUSH_ENTRIES_COUNTED_MAX = 1_000
+"""Bounds the scan of the push feed, which blocks the node's event loop."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +98,20 @@ def _call_seconds(seen: Seen) -> Labelled:
 def _disk_free(seen: Seen) -> Value | Labelled:
     room = seen.node.replica.upkeep.room
     return {} if room is None else room.space.free_bytes
+
+
+def _push_entries(seen: Seen) -> Value:
+    return sum(1 for _ in islice(push_feed.ready(seen.node.state), PUSH_ENTRIES_COUNTED_MAX))
+
+
+def _push_age(seen: Seen) -> Value:
+    oldest = next(push_feed.ready(seen.node.state), None)
+    return _seconds_since(seen, None if oldest is None else oldest[0])
+
+
+def _seconds_since(seen: Seen, time_ms: int | None) -> Value:
+    """Returns the replicated time that has passed since then; 0 for a future time or none."""
+    return 0 if time_ms is None else max(0, seen.node.time_ms() - time_ms) / 1000
 
 
 def _backups(read: Callable[[ScheduledBackups], float]) -> Callable[[Seen], Value | Labelled]:
@@ -368,6 +385,25 @@ METRICS: tuple[Metric[Seen], ...] = (
     ),
     # --- what is stored, and what is wrong ---
     Metric(GAUGE, "kvraft_revision", "Current revision of the state.", lambda seen: seen.node.revision),
+    Metric(
+        GAUGE,
+        "kvraft_push_ready_entries",
+        f"Push feed entries that wait for a worker, counted up to {PUSH_ENTRIES_COUNTED_MAX:,}. Leased and "
+        "delayed entries are excluded.",
+        _push_entries,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_push_oldest_ready_seconds",
+        "Time for which the oldest push feed entry has waited for a worker; 0 if none is waiting.",
+        _push_age,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_timers_overdue_seconds",
+        "Delay of the oldest overdue timer, such as a push lease or history retention; 0 if none is overdue.",
+        lambda seen: _seconds_since(seen, timers.first_due_ms(seen.node.state)),
+    ),
     Metric(
         GAUGE,
         "kvraft_alarm",

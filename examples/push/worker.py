@@ -1,0 +1,123 @@
+"""A push worker: leases entries from kvraft's push feed and POSTs each one to a webhook as JSON.
+
+    pip install httpx
+    kvctl role set push-worker write:push-feed
+    kvctl principal set pusher push-worker
+    kvctl token add pusher > pusher.token
+    KVRAFT_TOKEN_FILE=pusher.token python examples/push/worker.py https://push.example.com/notify
+
+The worker reads KVRAFT_ENDPOINTS and KVRAFT_{CA,CERT,KEY,TOKEN}_FILE, as kvctl does. The webhook calls APNs,
+FCM or another provider, and its status decides the outcome:
+
+    2xx         the notification was sent
+    404, 410    the provider rejected the token, which is deleted; a wrong webhook URL must not return these
+    other       the entry is retried with exponential backoff, as after a timeout or a connection error
+
+Run any number of workers. They are stateless: the entries of one that crashes return to the feed when their
+lease expires. A device may therefore be notified twice.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import os
+import random
+import sys
+from pathlib import Path
+
+import httpx
+
+from kvraft.client import (
+    Client,
+    InvalidArgument,
+    KvraftError,
+    PushEntry,
+    PushOutcome,
+    PushResult,
+    RefusedError,
+    TlsFiles,
+)
+
+BACKOFF_S_MAX = 600
+log = logging.getLogger("push")
+
+
+async def work(client: Client, webhook: httpx.URL, *, concurrency: int, lease_s: float) -> None:
+    """Serves the feed until the cluster refuses the worker, for example because it lacks permission."""
+    async with httpx.AsyncClient(timeout=None, limits=httpx.Limits(max_connections=concurrency)) as http:  # noqa: S113
+        while True:
+            try:
+                leased = await client.push.lease(max_entries=concurrency, lease_s=lease_s, wait_s=60)
+                # Half of the lease remains for the acknowledgement, which may have to wait for a failover.
+                calls = [notify(http, webhook, entry, timeout_s=lease_s / 2) for entry in leased.entries]
+                if results := await asyncio.gather(*calls):
+                    await client.push.acknowledge(results)
+            except (RefusedError, InvalidArgument):
+                raise
+            except KvraftError as error:
+                log.warning("%s", error)
+                await asyncio.sleep(1)
+
+
+async def notify(
+    http: httpx.AsyncClient, webhook: httpx.URL, entry: PushEntry, *, timeout_s: float
+) -> PushResult:
+    """Calls the webhook for one entry and returns the outcome."""
+    body = dataclasses.asdict(entry) | {"create_time": entry.create_time.isoformat()}
+    try:
+        async with asyncio.timeout(timeout_s):
+            response = await http.post(webhook, json=body)
+    except (httpx.HTTPError, TimeoutError) as error:
+        problem = repr(error)
+    else:
+        if response.is_success:
+            return entry.result(PushOutcome.SENT)
+        if response.status_code in (404, 410):
+            log.warning("%r/%r: the token is invalid", entry.user_id, entry.device_id)
+            return entry.result(PushOutcome.TOKEN_INVALID)
+        problem = f"status {response.status_code}"
+    delay_s = min(BACKOFF_S_MAX, 2 ** min(entry.attempt - 1, 10)) * random.uniform(0.5, 1)
+    log.warning("%r/%r: %s; retrying in %.1f s", entry.user_id, entry.device_id, problem, delay_s)
+    return entry.result(PushOutcome.RETRY, retry_delay_s=delay_s)
+
+
+def connect() -> Client:
+    """Returns a client configured by the environment."""
+    ca, cert, key, token = (
+        Path(value) if (value := os.environ.get(f"KVRAFT_{name}_FILE")) else None
+        for name in ("CA", "CERT", "KEY", "TOKEN")
+    )
+    tls = TlsFiles(ca_file=ca, cert_file=cert, key_file=key) if ca else None
+    return Client(os.environ.get("KVRAFT_ENDPOINTS", "127.0.0.1:7001"), tls=tls, token=token)
+
+
+async def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("webhook", help="URL that receives a POST for each entry")
+    parser.add_argument(
+        "--concurrency", type=int, default=32, help="entries in flight, 1 to 256 (default: 32)"
+    )
+    parser.add_argument("--lease", type=float, default=30, help="lease duration in seconds (default: 30)")
+    arguments = parser.parse_args()
+    if not arguments.webhook.startswith(("http://", "https://")):
+        parser.error("the webhook must be an http:// or https:// URL")
+    if not 1 <= arguments.concurrency <= 256:
+        parser.error("--concurrency must be from 1 to 256")
+    logging.basicConfig(format="%(asctime)s %(message)s")
+    async with connect() as client:
+        webhook = httpx.URL(arguments.webhook)
+        await work(client, webhook, concurrency=arguments.concurrency, lease_s=arguments.lease)
+
+
+if __name__ == "__main__":
+    try:
+        with contextlib.suppress(KeyboardInterrupt):
+            asyncio.run(main())
+    except (KvraftError, ValueError, httpx.InvalidURL) as failure:
+        sys.exit(f"worker: {failure}")
