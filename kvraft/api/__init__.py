@@ -6,6 +6,7 @@ Modules:
     limits         size and count limits
     reasons        the table of error reasons
     reason_rows    the columns of that table
+    shards         the shard of a user or group
     errors         the exception for a failed request
     authorization  request metadata that carries credentials
     addresses      parsing and checking network addresses

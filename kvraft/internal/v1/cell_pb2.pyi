@@ -1,0 +1,251 @@
+from kvraft.v1 import cell_pb2 as _cell_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class StateRow(_message.Message):
+    __slots__ = ("key", "value")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    value: bytes
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
+
+class CellRow(_message.Message):
+    __slots__ = ("cell_id", "secret", "since_revision", "since_ms")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    SINCE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    secret: bytes
+    since_revision: int
+    since_ms: int
+    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., since_revision: _Optional[int] = ..., since_ms: _Optional[int] = ...) -> None: ...
+
+class MoveRow(_message.Message):
+    __slots__ = ("move", "phase", "phase_ms", "chunks", "rows", "digest", "seal", "sweep_key")
+    MOVE_FIELD_NUMBER: _ClassVar[int]
+    PHASE_FIELD_NUMBER: _ClassVar[int]
+    PHASE_MS_FIELD_NUMBER: _ClassVar[int]
+    CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    SEAL_FIELD_NUMBER: _ClassVar[int]
+    SWEEP_KEY_FIELD_NUMBER: _ClassVar[int]
+    move: _cell_pb2.ShardMove
+    phase: _cell_pb2.MovePhase
+    phase_ms: int
+    chunks: int
+    rows: int
+    digest: int
+    seal: ShardCommand.Seal
+    sweep_key: bytes
+    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., phase: _Optional[_Union[_cell_pb2.MovePhase, str]] = ..., phase_ms: _Optional[int] = ..., chunks: _Optional[int] = ..., rows: _Optional[int] = ..., digest: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., sweep_key: _Optional[bytes] = ...) -> None: ...
+
+class CellCommand(_message.Message):
+    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold")
+    JOIN_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_MAP_FIELD_NUMBER: _ClassVar[int]
+    COPY_MAP_FIELD_NUMBER: _ClassVar[int]
+    COPY_AUTH_FIELD_NUMBER: _ClassVar[int]
+    MERGE_REVOCATIONS_FIELD_NUMBER: _ClassVar[int]
+    SHARD_FIELD_NUMBER: _ClassVar[int]
+    DELIVER_FIELD_NUMBER: _ClassVar[int]
+    CONFIRM_FIELD_NUMBER: _ClassVar[int]
+    END_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    HOLD_FIELD_NUMBER: _ClassVar[int]
+    join: CellRow
+    change_map: MapCommand
+    copy_map: _cell_pb2.ShardMap
+    copy_auth: RowsCommand
+    merge_revocations: RowsCommand
+    shard: ShardCommand
+    deliver: OutboxEntry
+    confirm: OutboxEntry
+    end_sessions: EndSessionsCommand
+    hold: HoldCommand
+    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ...) -> None: ...
+
+class RowsCommand(_message.Message):
+    __slots__ = ("rows",)
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    rows: _containers.RepeatedCompositeFieldContainer[StateRow]
+    def __init__(self, rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ...) -> None: ...
+
+class EndSessionsCommand(_message.Message):
+    __slots__ = ("lease_ids", "through_revision")
+    LEASE_IDS_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+    lease_ids: _containers.RepeatedScalarFieldContainer[int]
+    through_revision: int
+    def __init__(self, lease_ids: _Optional[_Iterable[int]] = ..., through_revision: _Optional[int] = ...) -> None: ...
+
+class HoldCommand(_message.Message):
+    __slots__ = ("hold_id", "duration_ms")
+    HOLD_ID_FIELD_NUMBER: _ClassVar[int]
+    DURATION_MS_FIELD_NUMBER: _ClassVar[int]
+    hold_id: int
+    duration_ms: int
+    def __init__(self, hold_id: _Optional[int] = ..., duration_ms: _Optional[int] = ...) -> None: ...
+
+class MapCommand(_message.Message):
+    __slots__ = ("put_cell", "set_state", "begin", "abort", "retry", "commit", "finish")
+    PUT_CELL_FIELD_NUMBER: _ClassVar[int]
+    SET_STATE_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    ABORT_FIELD_NUMBER: _ClassVar[int]
+    RETRY_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_FIELD_NUMBER: _ClassVar[int]
+    FINISH_FIELD_NUMBER: _ClassVar[int]
+    put_cell: _cell_pb2.Cell
+    set_state: _cell_pb2.Cell
+    begin: _cell_pb2.MoveShardsRequest
+    abort: int
+    retry: int
+    commit: int
+    finish: int
+    def __init__(self, put_cell: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., set_state: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., begin: _Optional[_Union[_cell_pb2.MoveShardsRequest, _Mapping]] = ..., abort: _Optional[int] = ..., retry: _Optional[int] = ..., commit: _Optional[int] = ..., finish: _Optional[int] = ...) -> None: ...
+
+class ShardCommand(_message.Message):
+    __slots__ = ("move", "step", "rows", "chunk", "seal")
+    class Step(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        STEP_UNSPECIFIED: _ClassVar[ShardCommand.Step]
+        STEP_OPEN: _ClassVar[ShardCommand.Step]
+        STEP_LEAVE: _ClassVar[ShardCommand.Step]
+        STEP_LOCALIZE: _ClassVar[ShardCommand.Step]
+        STEP_IMPORT: _ClassVar[ShardCommand.Step]
+        STEP_FREEZE: _ClassVar[ShardCommand.Step]
+        STEP_VERIFY: _ClassVar[ShardCommand.Step]
+        STEP_ADOPT: _ClassVar[ShardCommand.Step]
+        STEP_RELEASE: _ClassVar[ShardCommand.Step]
+        STEP_CANCEL: _ClassVar[ShardCommand.Step]
+        STEP_SWEEP: _ClassVar[ShardCommand.Step]
+    STEP_UNSPECIFIED: ShardCommand.Step
+    STEP_OPEN: ShardCommand.Step
+    STEP_LEAVE: ShardCommand.Step
+    STEP_LOCALIZE: ShardCommand.Step
+    STEP_IMPORT: ShardCommand.Step
+    STEP_FREEZE: ShardCommand.Step
+    STEP_VERIFY: ShardCommand.Step
+    STEP_ADOPT: ShardCommand.Step
+    STEP_RELEASE: ShardCommand.Step
+    STEP_CANCEL: ShardCommand.Step
+    STEP_SWEEP: ShardCommand.Step
+    class Seal(_message.Message):
+        __slots__ = ("rows", "digest", "revision", "clock_ms", "sequence_floor")
+        ROWS_FIELD_NUMBER: _ClassVar[int]
+        DIGEST_FIELD_NUMBER: _ClassVar[int]
+        REVISION_FIELD_NUMBER: _ClassVar[int]
+        CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
+        SEQUENCE_FLOOR_FIELD_NUMBER: _ClassVar[int]
+        rows: int
+        digest: int
+        revision: int
+        clock_ms: int
+        sequence_floor: int
+        def __init__(self, rows: _Optional[int] = ..., digest: _Optional[int] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., sequence_floor: _Optional[int] = ...) -> None: ...
+    MOVE_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    CHUNK_FIELD_NUMBER: _ClassVar[int]
+    SEAL_FIELD_NUMBER: _ClassVar[int]
+    move: _cell_pb2.ShardMove
+    step: ShardCommand.Step
+    rows: _containers.RepeatedCompositeFieldContainer[StateRow]
+    chunk: int
+    seal: ShardCommand.Seal
+    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., step: _Optional[_Union[ShardCommand.Step, str]] = ..., rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., chunk: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ...) -> None: ...
+
+class OutboxEntry(_message.Message):
+    __slots__ = ("source", "destination", "seq", "effect")
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_FIELD_NUMBER: _ClassVar[int]
+    SEQ_FIELD_NUMBER: _ClassVar[int]
+    EFFECT_FIELD_NUMBER: _ClassVar[int]
+    source: int
+    destination: int
+    seq: int
+    effect: Effect
+    def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ...) -> None: ...
+
+class Effect(_message.Message):
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations")
+    class Enqueue(_message.Message):
+        __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision")
+        DUE_MS_FIELD_NUMBER: _ClassVar[int]
+        EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
+        COLLAPSE_KEY_FIELD_NUMBER: _ClassVar[int]
+        HONORS_BLOCKS_FIELD_NUMBER: _ClassVar[int]
+        DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+        LOG_NUMBER_FIELD_NUMBER: _ClassVar[int]
+        LOG_FLOOR_REVISION_FIELD_NUMBER: _ClassVar[int]
+        due_ms: int
+        expire_ms: int
+        collapse_key: str
+        honors_blocks: bool
+        device_id: str
+        log_number: int
+        log_floor_revision: int
+        def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ...) -> None: ...
+    class Marker(_message.Message):
+        __slots__ = ("after_revision", "notifies")
+        AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
+        NOTIFIES_FIELD_NUMBER: _ClassVar[int]
+        after_revision: int
+        notifies: bool
+        def __init__(self, after_revision: _Optional[int] = ..., notifies: _Optional[bool] = ...) -> None: ...
+    class Erased(_message.Message):
+        __slots__ = ("user_id", "join_revision")
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        JOIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+        user_id: str
+        join_revision: int
+        def __init__(self, user_id: _Optional[str] = ..., join_revision: _Optional[int] = ...) -> None: ...
+    class Change(_message.Message):
+        __slots__ = ("payloads",)
+        PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+        payloads: _containers.RepeatedCompositeFieldContainer[StateRow]
+        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ...) -> None: ...
+    class SessionChanges(_message.Message):
+        __slots__ = ("rows", "previous")
+        ROWS_FIELD_NUMBER: _ClassVar[int]
+        PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+        rows: _containers.RepeatedCompositeFieldContainer[StateRow]
+        previous: _containers.RepeatedCompositeFieldContainer[StateRow]
+        def __init__(self, rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., previous: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ...) -> None: ...
+    OWNER_IDS_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    BODY_ID_FIELD_NUMBER: _ClassVar[int]
+    ENQUEUE_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FOR_SENDER_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    JOINED_FIELD_NUMBER: _ClassVar[int]
+    LEFT_FIELD_NUMBER: _ClassVar[int]
+    ERASED_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    REVOCATIONS_FIELD_NUMBER: _ClassVar[int]
+    owner_ids: _containers.RepeatedScalarFieldContainer[str]
+    revision: int
+    clock_ms: int
+    message: bytes
+    body_id: int
+    enqueue: Effect.Enqueue
+    keep_for_sender: bool
+    marker: Effect.Marker
+    joined: str
+    left: str
+    erased: Effect.Erased
+    change: Effect.Change
+    sessions: Effect.SessionChanges
+    revocations: RowsCommand
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ...) -> None: ...

@@ -1,0 +1,122 @@
+from kvraft.internal.v1 import cell_pb2 as _cell_pb2
+from kvraft.v1 import cell_pb2 as _cell_pb2_1
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class CellEnvelope(_message.Message):
+    __slots__ = ("cell_id", "secret", "cluster_name")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    secret: bytes
+    cluster_name: str
+    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ...) -> None: ...
+
+class CellError(_message.Message):
+    __slots__ = ("reason", "message", "maybe_applied")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    MAYBE_APPLIED_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    message: str
+    maybe_applied: bool
+    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ...) -> None: ...
+
+class CellReply(_message.Message):
+    __slots__ = ("error", "leader_address")
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    LEADER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    error: CellError
+    leader_address: str
+    def __init__(self, error: _Optional[_Union[CellError, _Mapping]] = ..., leader_address: _Optional[str] = ...) -> None: ...
+
+class ProposeRequest(_message.Message):
+    __slots__ = ("envelope", "command", "grows_state")
+    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_FIELD_NUMBER: _ClassVar[int]
+    GROWS_STATE_FIELD_NUMBER: _ClassVar[int]
+    envelope: CellEnvelope
+    command: bytes
+    grows_state: bool
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ...) -> None: ...
+
+class ProposeResponse(_message.Message):
+    __slots__ = ("reply", "answer", "details")
+    class Detail(_message.Message):
+        __slots__ = ("position", "name", "metadata")
+        POSITION_FIELD_NUMBER: _ClassVar[int]
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        METADATA_FIELD_NUMBER: _ClassVar[int]
+        position: int
+        name: str
+        metadata: _containers.RepeatedScalarFieldContainer[str]
+        def __init__(self, position: _Optional[int] = ..., name: _Optional[str] = ..., metadata: _Optional[_Iterable[str]] = ...) -> None: ...
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    ANSWER_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    answer: bytes
+    details: _containers.RepeatedCompositeFieldContainer[ProposeResponse.Detail]
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., answer: _Optional[bytes] = ..., details: _Optional[_Iterable[_Union[ProposeResponse.Detail, _Mapping]]] = ...) -> None: ...
+
+class ReadRowsRequest(_message.Message):
+    __slots__ = ("envelope", "keys", "ranges")
+    class Range(_message.Message):
+        __slots__ = ("start", "end", "reverse", "limit")
+        START_FIELD_NUMBER: _ClassVar[int]
+        END_FIELD_NUMBER: _ClassVar[int]
+        REVERSE_FIELD_NUMBER: _ClassVar[int]
+        LIMIT_FIELD_NUMBER: _ClassVar[int]
+        start: bytes
+        end: bytes
+        reverse: bool
+        limit: int
+        def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., reverse: _Optional[bool] = ..., limit: _Optional[int] = ...) -> None: ...
+    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    envelope: CellEnvelope
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    ranges: _containers.RepeatedCompositeFieldContainer[ReadRowsRequest.Range]
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., keys: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[ReadRowsRequest.Range, _Mapping]]] = ...) -> None: ...
+
+class ReadRowsResponse(_message.Message):
+    __slots__ = ("reply", "rows", "pages", "revision")
+    class Page(_message.Message):
+        __slots__ = ("rows", "more")
+        ROWS_FIELD_NUMBER: _ClassVar[int]
+        MORE_FIELD_NUMBER: _ClassVar[int]
+        rows: _containers.RepeatedCompositeFieldContainer[_cell_pb2.StateRow]
+        more: bool
+        def __init__(self, rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    PAGES_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    rows: _containers.RepeatedCompositeFieldContainer[_cell_pb2.StateRow]
+    pages: _containers.RepeatedCompositeFieldContainer[ReadRowsResponse.Page]
+    revision: int
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., pages: _Optional[_Iterable[_Union[ReadRowsResponse.Page, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class DescribeRequest(_message.Message):
+    __slots__ = ("envelope",)
+    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    envelope: CellEnvelope
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ...) -> None: ...
+
+class DescribeResponse(_message.Message):
+    __slots__ = ("reply", "status", "joined")
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    JOINED_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    status: _cell_pb2_1.CellStatus
+    joined: bool
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., status: _Optional[_Union[_cell_pb2_1.CellStatus, _Mapping]] = ..., joined: _Optional[bool] = ...) -> None: ...

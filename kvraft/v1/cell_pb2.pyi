@@ -1,0 +1,252 @@
+import datetime
+
+from google.protobuf import duration_pb2 as _duration_pb2
+from google.protobuf import timestamp_pb2 as _timestamp_pb2
+from kvraft.v1 import common_pb2 as _common_pb2
+from kvraft.v1 import operation_pb2 as _operation_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class CellState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CELL_STATE_UNSPECIFIED: _ClassVar[CellState]
+    CELL_STATE_OPEN: _ClassVar[CellState]
+    CELL_STATE_DRAINING: _ClassVar[CellState]
+    CELL_STATE_REMOVED: _ClassVar[CellState]
+
+class MovePhase(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    MOVE_PHASE_UNSPECIFIED: _ClassVar[MovePhase]
+    MOVE_PHASE_COPYING: _ClassVar[MovePhase]
+    MOVE_PHASE_FROZEN: _ClassVar[MovePhase]
+    MOVE_PHASE_RECEIVING: _ClassVar[MovePhase]
+    MOVE_PHASE_VERIFIED: _ClassVar[MovePhase]
+    MOVE_PHASE_CLEANING: _ClassVar[MovePhase]
+CELL_STATE_UNSPECIFIED: CellState
+CELL_STATE_OPEN: CellState
+CELL_STATE_DRAINING: CellState
+CELL_STATE_REMOVED: CellState
+MOVE_PHASE_UNSPECIFIED: MovePhase
+MOVE_PHASE_COPYING: MovePhase
+MOVE_PHASE_FROZEN: MovePhase
+MOVE_PHASE_RECEIVING: MovePhase
+MOVE_PHASE_VERIFIED: MovePhase
+MOVE_PHASE_CLEANING: MovePhase
+
+class CellMember(_message.Message):
+    __slots__ = ("node_id", "client_address", "peer_address")
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    node_id: int
+    client_address: str
+    peer_address: str
+    def __init__(self, node_id: _Optional[int] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ...) -> None: ...
+
+class Cell(_message.Message):
+    __slots__ = ("cell_id", "state", "members")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    state: CellState
+    members: _containers.RepeatedCompositeFieldContainer[CellMember]
+    def __init__(self, cell_id: _Optional[int] = ..., state: _Optional[_Union[CellState, str]] = ..., members: _Optional[_Iterable[_Union[CellMember, _Mapping]]] = ...) -> None: ...
+
+class ShardMove(_message.Message):
+    __slots__ = ("move_id", "first_shard", "shard_count", "source", "destination", "committed", "retries")
+    MOVE_ID_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SHARD_FIELD_NUMBER: _ClassVar[int]
+    SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_FIELD_NUMBER: _ClassVar[int]
+    COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    RETRIES_FIELD_NUMBER: _ClassVar[int]
+    move_id: int
+    first_shard: int
+    shard_count: int
+    source: int
+    destination: int
+    committed: bool
+    retries: int
+    def __init__(self, move_id: _Optional[int] = ..., first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., source: _Optional[int] = ..., destination: _Optional[int] = ..., committed: _Optional[bool] = ..., retries: _Optional[int] = ...) -> None: ...
+
+class ShardMap(_message.Message):
+    __slots__ = ("version", "cells", "owners", "moves")
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    CELLS_FIELD_NUMBER: _ClassVar[int]
+    OWNERS_FIELD_NUMBER: _ClassVar[int]
+    MOVES_FIELD_NUMBER: _ClassVar[int]
+    version: int
+    cells: _containers.RepeatedCompositeFieldContainer[Cell]
+    owners: _containers.RepeatedScalarFieldContainer[int]
+    moves: _containers.RepeatedCompositeFieldContainer[ShardMove]
+    def __init__(self, version: _Optional[int] = ..., cells: _Optional[_Iterable[_Union[Cell, _Mapping]]] = ..., owners: _Optional[_Iterable[int]] = ..., moves: _Optional[_Iterable[_Union[ShardMove, _Mapping]]] = ...) -> None: ...
+
+class GetShardMapRequest(_message.Message):
+    __slots__ = ("linearizable",)
+    LINEARIZABLE_FIELD_NUMBER: _ClassVar[int]
+    linearizable: bool
+    def __init__(self, linearizable: _Optional[bool] = ...) -> None: ...
+
+class GetShardMapResponse(_message.Message):
+    __slots__ = ("header", "shard_map", "cell_id")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    cell_id: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ..., cell_id: _Optional[int] = ...) -> None: ...
+
+class MoveProgress(_message.Message):
+    __slots__ = ("move_id", "first_shard", "shard_count", "phase", "rows", "phase_time")
+    MOVE_ID_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SHARD_FIELD_NUMBER: _ClassVar[int]
+    SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    PHASE_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    PHASE_TIME_FIELD_NUMBER: _ClassVar[int]
+    move_id: int
+    first_shard: int
+    shard_count: int
+    phase: MovePhase
+    rows: int
+    phase_time: _timestamp_pb2.Timestamp
+    def __init__(self, move_id: _Optional[int] = ..., first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., phase: _Optional[_Union[MovePhase, str]] = ..., rows: _Optional[int] = ..., phase_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class CellStatus(_message.Message):
+    __slots__ = ("cell", "error", "shard_count", "leader_id", "revision", "feature_level", "time", "outbox_entries", "moves")
+    CELL_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    LEADER_ID_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    TIME_FIELD_NUMBER: _ClassVar[int]
+    OUTBOX_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    MOVES_FIELD_NUMBER: _ClassVar[int]
+    cell: Cell
+    error: str
+    shard_count: int
+    leader_id: int
+    revision: int
+    feature_level: int
+    time: _timestamp_pb2.Timestamp
+    outbox_entries: int
+    moves: _containers.RepeatedCompositeFieldContainer[MoveProgress]
+    def __init__(self, cell: _Optional[_Union[Cell, _Mapping]] = ..., error: _Optional[str] = ..., shard_count: _Optional[int] = ..., leader_id: _Optional[int] = ..., revision: _Optional[int] = ..., feature_level: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., outbox_entries: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[MoveProgress, _Mapping]]] = ...) -> None: ...
+
+class ListCellsRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListCellsResponse(_message.Message):
+    __slots__ = ("header", "cells")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    CELLS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    cells: _containers.RepeatedCompositeFieldContainer[CellStatus]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., cells: _Optional[_Iterable[_Union[CellStatus, _Mapping]]] = ...) -> None: ...
+
+class AddCellRequest(_message.Message):
+    __slots__ = ("cell_id", "peer_addresses")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    peer_addresses: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cell_id: _Optional[int] = ..., peer_addresses: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class AddCellResponse(_message.Message):
+    __slots__ = ("header", "shard_map")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class DrainCellRequest(_message.Message):
+    __slots__ = ("cell_id", "undo")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    UNDO_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    undo: bool
+    def __init__(self, cell_id: _Optional[int] = ..., undo: _Optional[bool] = ...) -> None: ...
+
+class DrainCellResponse(_message.Message):
+    __slots__ = ("header", "shard_map")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class RemoveCellRequest(_message.Message):
+    __slots__ = ("cell_id",)
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    def __init__(self, cell_id: _Optional[int] = ...) -> None: ...
+
+class RemoveCellResponse(_message.Message):
+    __slots__ = ("header", "shard_map")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class MoveShardsRequest(_message.Message):
+    __slots__ = ("first_shard", "shard_count", "destination")
+    FIRST_SHARD_FIELD_NUMBER: _ClassVar[int]
+    SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    DESTINATION_FIELD_NUMBER: _ClassVar[int]
+    first_shard: int
+    shard_count: int
+    destination: int
+    def __init__(self, first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., destination: _Optional[int] = ...) -> None: ...
+
+class MoveShardsResponse(_message.Message):
+    __slots__ = ("header", "shard_map")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class AbortMoveRequest(_message.Message):
+    __slots__ = ("shard",)
+    SHARD_FIELD_NUMBER: _ClassVar[int]
+    shard: int
+    def __init__(self, shard: _Optional[int] = ...) -> None: ...
+
+class AbortMoveResponse(_message.Message):
+    __slots__ = ("header", "shard_map")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class HoldCellsRequest(_message.Message):
+    __slots__ = ("duration", "hold_id")
+    DURATION_FIELD_NUMBER: _ClassVar[int]
+    HOLD_ID_FIELD_NUMBER: _ClassVar[int]
+    duration: _duration_pb2.Duration
+    hold_id: int
+    def __init__(self, duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., hold_id: _Optional[int] = ...) -> None: ...
+
+class HoldCellsResponse(_message.Message):
+    __slots__ = ("header", "shard_map", "held")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    held: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ..., held: _Optional[bool] = ...) -> None: ...
