@@ -25,10 +25,14 @@ class Invitation:
     client_address: str
     peer_address: str
     """Advertised peer address, as host:port."""
+    cell: int = 0
 
     def encode(self) -> str:
         """Returns the text: letters, digits, hyphens and underscores."""
-        fields = json.dumps(asdict(self), separators=(",", ":")).encode()
+        values = asdict(self)
+        if not self.cell:
+            del values["cell"]  # older versions reject unknown fields
+        fields = json.dumps(values, separators=(",", ":")).encode()
         return _PREFIX + base64.urlsafe_b64encode(fields).decode().rstrip("=")
 
     @classmethod
@@ -42,6 +46,7 @@ class Invitation:
             fields = json.loads(base64.b64decode(padded, altchars=b"-_", validate=True))
         except (binascii.Error, UnicodeDecodeError, RecursionError) as error:
             raise ValueError(f"{text!r} is truncated or corrupt") from error
-        if not isinstance(fields, dict) or {name: type(value) for name, value in fields.items()} != _FIELDS:
+        types = {name: type(value) for name, value in fields.items()} if isinstance(fields, dict) else {}
+        if types not in (_FIELDS, {**_FIELDS, "cell": int}):
             raise ValueError(f"{text!r} was created by another version")
         return cls(**fields)

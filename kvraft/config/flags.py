@@ -22,10 +22,12 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
     "Cluster": {
         "node_id": "Member ID of this node. IDs are never reused. Required unless joining.",
         "cluster_name": "Cluster name, the same on every node. Required unless joining.",
+        "cell": "ID of this node's cell (Raft group) in a sharded cluster. A cell other than 0 serves no "
+        "data until `kvctl cell add` adds it. Cannot be changed later.",
         "initial_members": "ID and advertised client and peer addresses of each member of a new cluster. "
         "Repeat the flag for each member. Required unless joining.",
         "join": "Join an existing cluster with this invitation from `kvctl member add`. It replaces the "
-        "node ID, cluster name and initial members.",
+        "node ID, cluster name, cell and initial members.",
     },
     "Network": {
         "client_address": "Listen address for clients, such as 0.0.0.0:7001 (default: the advertised "

@@ -45,6 +45,8 @@ class ServerConfig:
 
     node_id: int
     cluster_name: str
+    cell: int = 0
+    """The Raft group of a sharded cluster to which this node belongs."""
     data_dir: Path
     """Absolute."""
     client_address: str
@@ -149,12 +151,14 @@ class ServerConfig:
     @property
     def cluster_id(self) -> int:
         """Of a cluster that begins, or that is joined: equal on all members. A new one's is a digest of its
-        name and first members, so that they need not ask each other."""
+        name, cell and first members, so that they need not ask each other."""
         if self.join is not None:
             return self.join.cluster_id
         digest = hashlib.blake2b(self.cluster_name.encode(), digest_size=8)
         for node_id in sorted(self.initial_members):
             digest.update(b"\0" + node_id.to_bytes(8, "big"))
+        if self.cell:
+            digest.update(b"\1" + self.cell.to_bytes(2, "big"))
         return int.from_bytes(digest.digest(), "big") & NUMBER_MAX
 
 
@@ -314,7 +318,8 @@ class _Found:
                 "cannot be combined with initial_members; a node either bootstraps a cluster or joins one",
             )
         self._default("join", invitation, "node_id", "cluster_name", "client_address", "peer_address")
-        for key in ("node_id", "cluster_name"):
+        self._default("join", invitation, "cell")
+        for key in ("node_id", "cluster_name", "cell"):
             if self._values[key] != getattr(invitation, key):
                 self._refuse(
                     key, f"is {self._values[key]!r}, but the invitation is for {getattr(invitation, key)!r}"

@@ -16,6 +16,7 @@ from kvraft.api import text_files
 from kvraft.api.addresses import MemberAddresses, parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import LEASE_TTL_MS_MAX, MEDIA_BYTES_MAX
+from kvraft.api.shards import CELL_ID_MAX
 from kvraft.backup.retention import Retention
 from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.wire.transports import TransportSetting
@@ -192,6 +193,7 @@ KEYS: Mapping[str, ValueKind] = {
     "cluster_name": _text(
         r"[A-Za-z0-9._-]{1,64}", "NAME", "1 to 64 letters, digits, dots, underscores and hyphens"
     ),
+    "cell": _whole_number(0, CELL_ID_MAX, ""),
     "data_dir": _DIRECTORY,
     "client_address": _ADDRESS,
     "peer_address": _ADDRESS,

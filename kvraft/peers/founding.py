@@ -44,11 +44,13 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         peer_addresses: Mapping[int, str],
         credentials: CallerCredentials | None,
         transport: TransportSetting = "auto",
+        cell: int = 0,
     ) -> None:
         """`cluster_id` is that of a cluster that begins, `peer_addresses` those of its members by id. Without
         credentials links are plaintext."""
         self._cluster_id = cluster_id
         self._cluster_name = cluster_name
+        self._cell = cell
         self._node_id = node_id
         self._credentials = credentials
         self._transport = transport
@@ -103,7 +105,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         )
         try:
             answer: raft_pb2.MeetResponse = await stub.Meet(
-                raft_pb2.MeetRequest(envelope=envelope, cluster_name=self._cluster_name),
+                raft_pb2.MeetRequest(envelope=envelope, cluster_name=self._cluster_name, cell=self._cell),
                 timeout=ANSWER_TIMEOUT_S,
                 wait_for_ready=True,
             )
@@ -121,6 +123,6 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
             await context.abort(
                 grpc.StatusCode.FAILED_PRECONDITION,
                 f"node {self._node_id} is configured for another cluster: cluster_name and initial_members "
-                "must be the same on all nodes",
+                "(and cell, if set) must be the same on all nodes",
             )
         return raft_pb2.MeetResponse(joins=False)

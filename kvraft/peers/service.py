@@ -46,10 +46,12 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         network: PeerNetwork,
         new_receiver: Callable[[], SnapshotReceiver],
         check_commands: Callable[[Sequence[bytes], Term], None],
+        cell: int = 0,
     ) -> None:
         """`new_receiver` begins a state beside the current one; called in a thread. `check_commands`
         validates forwarded commands."""
         self._check_commands = check_commands
+        self._cell = cell
         self._node = node
         self._network = network
         self._new_receiver = new_receiver
@@ -81,7 +83,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             )
         sender = members.member(NodeId(envelope.sender_id))
         joins = sender is not None and not sender.is_voter and not sender.incarnation
-        if joins and request.cluster_name == own.cluster_name:
+        if joins and (request.cluster_name, request.cell) == (own.cluster_name, self._cell):
             envelope.cluster_id = own.cluster_id  # which it cannot know yet
         await self._check(envelope, context)
         return raft_pb2.MeetResponse(joins=joins, cluster_id=own.cluster_id)

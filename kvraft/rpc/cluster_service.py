@@ -45,6 +45,7 @@ class ClusterServicer:
         log: LogStorage,
         *,
         address_book: AddressBook,
+        cell: int = 0,
         serve_flags: Sequence[str] = (),
         transport: str = "",
         is_compiled: bool = False,
@@ -53,6 +54,7 @@ class ClusterServicer:
         self._node = node
         self._headers = headers
         self._log = log
+        self._cell = cell
         self._serve_flags = serve_flags
         self._transport = transport
         self._is_compiled = is_compiled
@@ -112,6 +114,7 @@ class ClusterServicer:
         invitation = Invitation(
             cluster_id=own.cluster_id,
             cluster_name=own.cluster_name,
+            cell=self._cell,
             node_id=member.node_id,
             client_address=member.client_address,
             peer_address=member.peer_address,

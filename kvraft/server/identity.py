@@ -26,6 +26,7 @@ async def new_identity(config: ServerConfig, tls: NodeTls, peer_port: PeerPort) 
         founder = Founder(
             cluster_id=config.cluster_id,
             cluster_name=config.cluster_name,
+            cell=config.cell,
             node_id=config.node_id,
             peer_addresses={node_id: each.peer_address for node_id, each in config.initial_members.items()},
             credentials=tls.to_peers,

@@ -279,6 +279,7 @@ class _Server:
     def _peer_service(self) -> RaftServicer:
         return RaftServicer(
             check_commands=check_commands,
+            cell=self._config.cell,
             node=self._node,
             network=self._network,
             new_receiver=lambda: receive_state(self._directory.state_directory),
@@ -292,6 +293,7 @@ class _Server:
             headers,
             self._log,
             address_book=self._address_book,
+            cell=self._config.cell,
             serve_flags=self._config.transport_flags,
             transport=transports.select(self._config.transport),
             is_compiled=compiled.in_use(),

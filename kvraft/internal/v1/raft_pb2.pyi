@@ -73,12 +73,14 @@ class Build(_message.Message):
     def __init__(self, version: _Optional[str] = ..., level_min: _Optional[int] = ..., level_max: _Optional[int] = ...) -> None: ...
 
 class MeetRequest(_message.Message):
-    __slots__ = ("envelope", "cluster_name")
+    __slots__ = ("envelope", "cluster_name", "cell")
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
+    CELL_FIELD_NUMBER: _ClassVar[int]
     envelope: Envelope
     cluster_name: str
-    def __init__(self, envelope: _Optional[_Union[Envelope, _Mapping]] = ..., cluster_name: _Optional[str] = ...) -> None: ...
+    cell: int
+    def __init__(self, envelope: _Optional[_Union[Envelope, _Mapping]] = ..., cluster_name: _Optional[str] = ..., cell: _Optional[int] = ...) -> None: ...
 
 class MeetResponse(_message.Message):
     __slots__ = ("joins", "cluster_id")

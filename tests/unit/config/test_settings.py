@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.api.addresses import MemberAddresses, is_loopback, parse_address
+from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.config.settings import (
     RELOADABLE,
@@ -148,6 +149,28 @@ def test_the_cluster_id_is_a_digest_of_name_and_voters() -> None:
     assert config.cluster_id != load_with(cluster_name="chat2").cluster_id
     assert config.cluster_id != load_with(initial_members=MEMBERS.replace("3=", "4=")).cluster_id
     assert config.cluster_id != load_with(initial_members=" ".join(MEMBERS.split()[:2])).cluster_id
+
+
+def test_cells_with_the_same_name_and_members_have_different_cluster_ids() -> None:
+    assert load_with(cell="0").cluster_id == load_with().cluster_id
+    assert len({load_with(cell=str(cell)).cluster_id for cell in (0, 1, 2, 256, 65_535)}) == 5
+
+
+@pytest.mark.parametrize("cell", ["-1", "65536", "one"])
+def test_an_invalid_cell_is_refused(cell: str) -> None:
+    with pytest.raises(ConfigError, match=r"--cell is .*from 0 to 65,535"):
+        load_with(cell=cell)
+
+
+def test_a_joining_node_takes_its_cell_from_the_invitation() -> None:
+    plain = Invitation(
+        cluster_id=7, cluster_name="chat", node_id=4, client_address="[::1]:1", peer_address="[::1]:2"
+    )
+    invitation = replace(plain, cell=3).encode()
+    assert load(join=plain.encode(), data_dir="/d").cell == 0
+    assert load(join=invitation, data_dir="/d").cell == 3
+    with pytest.raises(ConfigError, match="--cell is 2, but the invitation is for 3"):
+        load(join=invitation, data_dir="/d", cell="2")
 
 
 def test_the_cluster_id_never_changes() -> None:
