@@ -3,6 +3,7 @@
 Modules:
 
     child_nodes    starts nodes and a gateway
+    cells          joins cells and spreads the shards
     ports          allocates loopback ports
     reaper         cleans up after a parent that was killed
     certs          issues certificates

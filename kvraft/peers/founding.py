@@ -123,6 +123,6 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
             await context.abort(
                 grpc.StatusCode.FAILED_PRECONDITION,
                 f"node {self._node_id} is configured for another cluster: cluster_name and initial_members "
-                "(and cell, if set) must be the same on all nodes",
+                "must be the same on all nodes, and so must cell",
             )
         return raft_pb2.MeetResponse(joins=False)
