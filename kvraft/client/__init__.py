@@ -27,6 +27,7 @@ Modules:
     coercions            other argument types, accepted for compatibility
     lazily, releases     import of services on first use; release of held resources
     cluster, rates       status, membership, maintenance and throughput
+    cells, shard_map     cells and shard moves
     backup_stream        backup downloads
     auth                 authentication and RBAC
     kv/                  reads, writes, transactions and watches
@@ -182,6 +183,17 @@ _NAMES = {
     "recipes.lock": ("Lock",),
     "rates": ("Rates",),
     "results": ("GetResult", "Header", "KeyValue", "PutResult"),
+    "shard_map": (
+        "Cell",
+        "CellMember",
+        "CellState",
+        "CellStatus",
+        "HoldResult",
+        "MovePhase",
+        "MoveProgress",
+        "ShardMap",
+        "ShardMove",
+    ),
     "sync.client": ("SyncClient",),
     "sync.iterating": ("SyncIterator",),
     "sync.lease": ("SyncHeldLease",),

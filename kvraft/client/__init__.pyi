@@ -141,6 +141,15 @@ from kvraft.client.results import GetResult
 from kvraft.client.results import Header
 from kvraft.client.results import KeyValue
 from kvraft.client.results import PutResult
+from kvraft.client.shard_map import Cell
+from kvraft.client.shard_map import CellMember
+from kvraft.client.shard_map import CellState
+from kvraft.client.shard_map import CellStatus
+from kvraft.client.shard_map import HoldResult
+from kvraft.client.shard_map import MovePhase
+from kvraft.client.shard_map import MoveProgress
+from kvraft.client.shard_map import ShardMap
+from kvraft.client.shard_map import ShardMove
 from kvraft.client.sync.client import SyncClient
 from kvraft.client.sync.iterating import SyncIterator
 from kvraft.client.sync.lease import SyncHeldLease
@@ -249,6 +258,10 @@ __all__ = [
     "BlockScope",
     "BlockedPage",
     "BlockedUser",
+    "Cell",
+    "CellMember",
+    "CellState",
+    "CellStatus",
     "CheckProgress",
     "Client",
     "ClientClosed",
@@ -312,6 +325,7 @@ __all__ = [
     "HeldLease",
     "HistoryEntry",
     "HistoryPage",
+    "HoldResult",
     "InternalError",
     "InvalidArgument",
     "Issuer",
@@ -346,6 +360,8 @@ __all__ = [
     "MessageEdited",
     "MessageEvent",
     "MessagesRead",
+    "MovePhase",
+    "MoveProgress",
     "NotFound",
     "OpenMode",
     "OpenSessionResult",
@@ -410,6 +426,8 @@ __all__ = [
     "SetPushTokenResult",
     "SetRoleResult",
     "SettingsResult",
+    "ShardMap",
+    "ShardMove",
     "Stale",
     "StateCheck",
     "Status",

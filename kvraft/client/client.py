@@ -17,6 +17,7 @@ from kvraft.tls.files import TlsFiles
 
 if TYPE_CHECKING:
     from kvraft.client.auth import Auth
+    from kvraft.client.cells import Cells
     from kvraft.client.cluster import Cluster
     from kvraft.client.kv.keyspace import Kv
     from kvraft.client.leases.leases import Leases
@@ -196,6 +197,13 @@ class Client:
         from kvraft.client.cluster import Cluster
 
         return Cluster(self._failover)
+
+    @lazily
+    def cells(self) -> Cells:
+        """The cells of a sharded cluster, and shard moves."""
+        from kvraft.client.cells import Cells
+
+        return Cells(self._failover)
 
     @property
     def endpoints(self) -> tuple[str, ...]:

@@ -32,7 +32,7 @@ SECTIONS = {
     "Messaging": ("messaging",),
     "User data": ("users",),
     "Authentication and RBAC": ("auth",),
-    "Cluster administration": ("cluster", "rates", "backup_stream"),
+    "Cluster administration": ("cluster", "cells", "shard_map", "rates", "backup_stream"),
     "Exceptions": ("errors",),
     "Blocking client": ("sync",),
 }

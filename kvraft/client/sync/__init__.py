@@ -5,7 +5,7 @@ Each method wraps its asyncio counterpart and has the same typed arguments, resu
 client               `SyncClient`, the entry point
 blocking             the event loop thread and the method wrapper
 iterating            blocking adapters for async iterators
-kv, watch, lease, recipes, auth, cluster   wrappers for the key-value and cluster APIs
+kv, watch, lease, recipes, auth, cluster, cells   wrappers for the key-value and cluster APIs
 sessions, prekeys, contacts, groups, settings, admin   wrappers for the user data APIs
 messages, history, push   wrappers for the messaging APIs
 """

@@ -17,6 +17,7 @@ from kvraft.tls.files import TlsFiles
 if TYPE_CHECKING:
     from kvraft.client.sync.admin import SyncAdmin
     from kvraft.client.sync.auth import SyncAuth
+    from kvraft.client.sync.cells import SyncCells
     from kvraft.client.sync.cluster import SyncCluster
     from kvraft.client.sync.contacts import SyncContacts
     from kvraft.client.sync.groups import SyncGroups
@@ -153,6 +154,13 @@ class SyncClient:
         from kvraft.client.sync.cluster import SyncCluster
 
         return SyncCluster(self._client.cluster, self._thread)
+
+    @lazily
+    def cells(self) -> SyncCells:
+        """As `Client.cells`, blocking."""
+        from kvraft.client.sync.cells import SyncCells
+
+        return SyncCells(self._client.cells, self._thread)
 
     @property
     def endpoints(self) -> tuple[str, ...]:

@@ -1,0 +1,125 @@
+"""Management of a sharded cluster: its cells, and moves of shards between them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
+from kvraft.client.arguments import check_number, checked
+from kvraft.client.errors import DeadlineExceeded, KvraftError
+from kvraft.client.shard_map import CellStatus, HoldResult, ShardMap
+from kvraft.client.wire.attempts import is_retried
+from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.method import Method
+from kvraft.client.wire.status import UNIMPLEMENTED
+from kvraft.v1 import cell_pb2
+
+_MAP = Method("/kvraft.v1.CellService/GetShardMap", cell_pb2.GetShardMapResponse.FromString)
+_LIST = Method("/kvraft.v1.CellService/ListCells", cell_pb2.ListCellsResponse.FromString)
+_ADD = Method("/kvraft.v1.CellService/AddCell", cell_pb2.AddCellResponse.FromString)
+_DRAIN = Method("/kvraft.v1.CellService/DrainCell", cell_pb2.DrainCellResponse.FromString)
+_REMOVE = Method("/kvraft.v1.CellService/RemoveCell", cell_pb2.RemoveCellResponse.FromString)
+_MOVE = Method("/kvraft.v1.CellService/MoveShards", cell_pb2.MoveShardsResponse.FromString)
+_ABORT = Method("/kvraft.v1.CellService/AbortMove", cell_pb2.AbortMoveResponse.FromString)
+_HOLD = Method("/kvraft.v1.CellService/HoldCells", cell_pb2.HoldCellsResponse.FromString)
+HOLD_S_MAX = 60
+_POLL_S = 0.05
+
+
+@checked
+class Cells:
+    """`client.cells`: cells and shard moves. Methods can raise KvraftError. An unsafe change raises
+    FailedPrecondition (CELL_CHANGE_REFUSED) and changes nothing. Changes are idempotent and return the
+    resulting map."""
+
+    __slots__ = ("_failover",)
+
+    def __init__(self, failover: Failover) -> None:
+        self._failover = failover
+
+    async def shard_map(self, *, linearizable: bool = True) -> ShardMap:
+        """Returns the shard map from cell 0 or, unless `linearizable`, the responding node's copy. The map is
+        empty if the cluster is not sharded, if its version has no sharding, or if the caller is an end user.
+        """
+        try:
+            response = await self._failover.call(_MAP, cell_pb2.GetShardMapRequest(linearizable=linearizable))
+        except KvraftError as error:
+            if error.reason != UNIMPLEMENTED:
+                raise
+            return ShardMap()
+        return ShardMap.of(response.shard_map)
+
+    async def list(self) -> tuple[CellStatus, ...]:
+        """Returns the status of each cell, by ID. An unsharded cluster is listed as cell 0."""
+        response = await self._failover.call(_LIST, cell_pb2.ListCellsRequest())
+        return tuple(map(CellStatus.of, response.cells))
+
+    async def add(self, cell_id: int, peer_addresses: Sequence[str]) -> ShardMap:
+        """Adds a running, empty cell, given the peer addresses of its nodes. The first call makes the cluster
+        sharded, which cannot be undone. For an existing cell, it records new addresses."""
+        check_number("cell_id", cell_id, 1, CELL_ID_MAX)
+        request = cell_pb2.AddCellRequest(cell_id=cell_id, peer_addresses=peer_addresses)
+        return ShardMap.of((await self._failover.call(_ADD, request)).shard_map)
+
+    async def drain(self, cell_id: int, undo: bool = False) -> ShardMap:
+        """Marks a cell as draining, so that it receives no shards, or with `undo` as open. Moves nothing."""
+        check_number("cell_id", cell_id, 0, CELL_ID_MAX)
+        request = cell_pb2.DrainCellRequest(cell_id=cell_id, undo=undo)
+        return ShardMap.of((await self._failover.call(_DRAIN, request)).shard_map)
+
+    async def remove(self, cell_id: int) -> ShardMap:
+        """Removes a draining cell that owns no shards. Its ID can never be used again."""
+        check_number("cell_id", cell_id, 0, CELL_ID_MAX)
+        request = cell_pb2.RemoveCellRequest(cell_id=cell_id)
+        return ShardMap.of((await self._failover.call(_REMOVE, request)).shard_map)
+
+    async def move(self, first_shard: int, destination: int, count: int = 1) -> ShardMap:
+        """Queues a move of 1 to 64 consecutive shards of one cell. See `wait_for_moves`."""
+        check_number("first_shard", first_shard, 0, SHARDS - 1)
+        check_number("destination", destination, 0, CELL_ID_MAX)
+        check_number("count", count, 1, min(MOVE_SHARDS_MAX, SHARDS - first_shard))
+        request = cell_pb2.MoveShardsRequest(
+            first_shard=first_shard, shard_count=count, destination=destination
+        )
+        return ShardMap.of((await self._failover.call(_MOVE, request)).shard_map)
+
+    async def abort(self, shard: int) -> ShardMap:
+        """Cancels the move that includes a shard, unless it is committed."""
+        check_number("shard", shard, 0, SHARDS - 1)
+        request = cell_pb2.AbortMoveRequest(shard=shard)
+        return ShardMap.of((await self._failover.call(_ABORT, request)).shard_map)
+
+    async def hold(self, hold_id: int, duration_s: float) -> HoldResult:
+        """Pauses moves and cross-shard delivery in every cell for up to 60 s, or with a duration of 0 ends
+        the pause. `hold_id` is any non-zero number. Backups that begin during the pause are consistent with
+        each other if `held` is true when it is ended."""
+        check_number("hold_id", hold_id, 1, 2**64 - 1)
+        check_number("duration_s", duration_s, 0, HOLD_S_MAX)
+        request = cell_pb2.HoldCellsRequest(hold_id=hold_id)
+        request.duration.FromMilliseconds(max(1, round(duration_s * 1000)) if duration_s else 0)
+        response = await self._failover.call(_HOLD, request)
+        return HoldResult(ShardMap.of(response.shard_map), response.held)
+
+    async def wait_for_moves(self, timeout_s: float = 600.0) -> ShardMap:
+        """Waits until no move is queued or running, and returns the map. It keeps waiting while cell 0 is
+        unavailable. Raises DeadlineExceeded after `timeout_s`; the moves continue."""
+        state = "cell 0 has not responded"
+        try:
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    try:
+                        shard_map = await self.shard_map()
+                    except KvraftError as error:
+                        if not is_retried(error):
+                            raise
+                    else:
+                        if not shard_map.moves:
+                            return shard_map
+                        state = f"moves remaining: {len(shard_map.moves)}"
+                    await asyncio.sleep(_POLL_S)
+        except TimeoutError:
+            raise DeadlineExceeded(
+                f"Shard moves did not finish within {timeout_s:g} s ({state}). See `kvctl shard status`.",
+                reason="DEADLINE_EXCEEDED",
+            ) from None

@@ -1,0 +1,224 @@
+"""The shard map and the status of cells, as returned by `client.cells`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from enum import StrEnum
+
+from kvraft.api.shards import shard_of
+from kvraft.v1 import cell_pb2
+
+
+class CellState(StrEnum):
+    """The lifecycle state of a cell."""
+
+    UNKNOWN = "unknown"
+    """A state unknown to this client version."""
+    OPEN = "open"
+    """The cell can receive shards."""
+    DRAINING = "draining"
+    """The cell receives no shards."""
+    REMOVED = "removed"
+    """The cell has been removed. Its ID is never used again."""
+
+
+class MovePhase(StrEnum):
+    """The phase of a cell's part of a move."""
+
+    UNKNOWN = "unknown"
+    """A phase unknown to this client version."""
+    COPYING = "copying"
+    """The source copies the shards while it serves them."""
+    FROZEN = "frozen"
+    """The source has paused the shards to copy the last changes."""
+    RECEIVING = "receiving"
+    """The destination receives rows."""
+    VERIFIED = "verified"
+    """The destination has verified its copy and waits for the commit."""
+    CLEANING = "cleaning"
+    """The cell deletes a copy that it does not own."""
+
+
+_STATES = {
+    cell_pb2.CELL_STATE_OPEN: CellState.OPEN,
+    cell_pb2.CELL_STATE_DRAINING: CellState.DRAINING,
+    cell_pb2.CELL_STATE_REMOVED: CellState.REMOVED,
+}
+_PHASES = {
+    cell_pb2.MOVE_PHASE_COPYING: MovePhase.COPYING,
+    cell_pb2.MOVE_PHASE_FROZEN: MovePhase.FROZEN,
+    cell_pb2.MOVE_PHASE_RECEIVING: MovePhase.RECEIVING,
+    cell_pb2.MOVE_PHASE_VERIFIED: MovePhase.VERIFIED,
+    cell_pb2.MOVE_PHASE_CLEANING: MovePhase.CLEANING,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class CellMember:
+    """The addresses of a node."""
+
+    node_id: int
+    """ID of the node within its cell."""
+    client_address: str
+    peer_address: str
+
+
+@dataclass(frozen=True, slots=True)
+class Cell:
+    """One Raft group of a sharded cluster."""
+
+    cell_id: int
+    state: CellState
+    members: tuple[CellMember, ...] = ()
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """The client addresses of its nodes."""
+        return tuple(member.client_address for member in self.members if member.client_address)
+
+    @classmethod
+    def of(cls, message: cell_pb2.Cell) -> Cell:
+        members = (
+            CellMember(each.node_id, each.client_address, each.peer_address) for each in message.members
+        )
+        return cls(message.cell_id, _STATES.get(message.state, CellState.UNKNOWN), tuple(members))
+
+
+@dataclass(frozen=True, slots=True)
+class ShardMove:
+    """A queued or running move of consecutive shards."""
+
+    move_id: int
+    """ID of the current attempt."""
+    first_shard: int
+    shard_count: int
+    source: int
+    destination: int
+    committed: bool = False
+    """Whether ownership has passed to the destination. The move can then no longer be aborted."""
+    retries: int = 0
+    """Number of attempts that failed and were restarted."""
+
+    @property
+    def shards(self) -> range:
+        """The shards that move."""
+        return range(self.first_shard, self.first_shard + self.shard_count)
+
+    @classmethod
+    def of(cls, message: cell_pb2.ShardMove) -> ShardMove:
+        return cls(
+            message.move_id,
+            message.first_shard,
+            message.shard_count,
+            message.source,
+            message.destination,
+            message.committed,
+            message.retries,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ShardMap:
+    """The cells of a cluster and the owner of each shard. It is empty if the cluster is not sharded."""
+
+    version: int = 0
+    """Increases with each change."""
+    cells: tuple[Cell, ...] = ()
+    """The cells by ID, including removed ones."""
+    owners: tuple[int, ...] = ()
+    """The ID of the owning cell of each of the 1,024 shards."""
+    moves: tuple[ShardMove, ...] = ()
+
+    @property
+    def is_sharded(self) -> bool:
+        """Whether a cell has ever been added to the cluster."""
+        return bool(self.cells)
+
+    @property
+    def live_cells(self) -> tuple[Cell, ...]:
+        """The cells that have not been removed."""
+        return tuple(cell for cell in self.cells if cell.state is not CellState.REMOVED)
+
+    def cell_of(self, owner_id: str) -> int:
+        """Returns the ID of the cell that owns a user or group."""
+        return self.owners[shard_of(owner_id)] if self.owners else 0
+
+    def shards_of(self, cell_id: int) -> tuple[int, ...]:
+        """Returns the shards that a cell owns, in ascending order."""
+        return tuple(shard for shard, owner in enumerate(self.owners) if owner == cell_id)
+
+    @classmethod
+    def of(cls, message: cell_pb2.ShardMap) -> ShardMap:
+        return cls(
+            message.version,
+            tuple(map(Cell.of, message.cells)),
+            tuple(message.owners),
+            tuple(map(ShardMove.of, message.moves)),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class MoveProgress:
+    """A cell's part of a move."""
+
+    move_id: int
+    first_shard: int
+    shard_count: int
+    phase: MovePhase
+    rows: int
+    """At the destination, the number of rows that it holds."""
+    phase_time: datetime
+    """When the phase began, in the cell's time."""
+
+    @classmethod
+    def of(cls, message: cell_pb2.MoveProgress) -> MoveProgress:
+        return cls(
+            message.move_id,
+            message.first_shard,
+            message.shard_count,
+            _PHASES.get(message.phase, MovePhase.UNKNOWN),
+            message.rows,
+            message.phase_time.ToDatetime(UTC),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class CellStatus:
+    """The status of a cell."""
+
+    cell: Cell
+    error: str
+    """Why the cell could not be reached. If not empty, only `cell` and `shard_count` are valid."""
+    shard_count: int
+    leader_id: int
+    revision: int
+    feature_level: int
+    time: datetime
+    """The cell's current time."""
+    outbox_entries: int
+    """Number of cross-shard effects that wait for delivery."""
+    moves: tuple[MoveProgress, ...]
+
+    @classmethod
+    def of(cls, message: cell_pb2.CellStatus) -> CellStatus:
+        return cls(
+            Cell.of(message.cell),
+            message.error,
+            message.shard_count,
+            message.leader_id,
+            message.revision,
+            message.feature_level,
+            message.time.ToDatetime(UTC),
+            message.outbox_entries,
+            tuple(map(MoveProgress.of, message.moves)),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class HoldResult:
+    """The result of beginning or ending a hold."""
+
+    shard_map: ShardMap
+    held: bool
+    """When a hold is ended: whether it was still in effect in every cell."""
