@@ -60,6 +60,13 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
         ("config.state_quota_bytes=10Gi", "config.state_quota_bytes must be a number"),
         ("config.node_id=1", "config.node_id is set per pod"),
         ("restore.file=monday.kvraft", "set backups.claimName"),
+        ("config.cell=1", "config.cell is set by the chart"),
+        ("perCell.1.replicas=3", "perCell.1 is set, but cells is 1"),
+        (
+            "cells=2,perCell.1.replicas=4",
+            "set perCell.1.invitations.4 to what `kvctl member add chat-cell1-4.",
+        ),
+        ("cells=2,backups.claimName=a,restore.file=b", "set both restore.file and perCell.1.restore.file"),
         ("replica=5", "additional properties 'replica' not allowed"),
     ],
 )
@@ -181,6 +188,7 @@ def test_the_gateway_gets_a_client_certificate() -> None:
         "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1",
         # `helm upgrade --reuse-values` does not supply values that the installed chart lacked.
         "restore=null,clusterDomain=null,affinity=null,podAntiAffinity=null,podAnnotations=null",
+        "cells=null,perCell=null",
     )
     pod = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]
     assert (
@@ -208,3 +216,57 @@ def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
         "--erasures=/backups/chat-erasures.jsonl",
         "--encryption-key=/etc/kvraft/backups/key",
     ]
+
+
+@needs_helm
+def test_a_further_cell_restarts_no_existing_node() -> None:
+    secured = "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1"
+    one, two, three = (rendered_with(secured, f"cells={count}") for count in (1, 2, 3))
+    assert [name for name in one if one[name] != two[name]] == ["NetworkPolicy/chat"]
+    assert two.items() <= three.items()
+    assert "*.chat-cell2-nodes.messages.svc" in three["Certificate/chat-cell2-peers"]["spec"]["dnsNames"]
+    assert "Certificate/chat-cell2-gateway" not in three
+
+
+@needs_helm
+def test_each_cell_is_its_own_raft_group(tmp_path: Path) -> None:
+    found = rendered_with(
+        "cells=3,replicas=4,invitations.4=INVITATION,backups.claimName=saved,monitoring.serviceMonitor=true",
+        "perCell.2.founders=5,perCell.2.storage.size=1Ti,perCell.2.config.slow_call_ms=7",
+    )
+    names = ["chat", "chat-cell1", "chat-cell2"]
+    configs = [
+        _loaded(found[f"Secret/{name}-config"]["stringData"]["pod-1.toml"], 1, tmp_path) for name in names
+    ]
+    assert [(each.cluster_name, each.cell, len(each.initial_members)) for each in configs] == [
+        ("chat", 0, 3),
+        ("chat", 1, 3),
+        ("chat", 2, 5),
+    ]
+    assert [each.slow_call_ms for each in configs] == [500, 500, 7]
+    sets = {name: found[f"StatefulSet/{name}"]["spec"] for name in names}
+    assert [each["replicas"] for each in sets.values()] == [4, 3, 5]
+    jobs, directories = set(), set()
+    for name, nodes in sets.items():
+        for selector in (
+            nodes["selector"]["matchLabels"],
+            found[f"Service/{name}-nodes"]["spec"]["selector"],
+            found[f"PodDisruptionBudget/{name}"]["spec"]["selector"]["matchLabels"],
+        ):
+            pods = {other: each["template"]["metadata"]["labels"] for other, each in sets.items()}
+            assert [other for other, labels in pods.items() if selector.items() <= labels.items()] == [name]
+        kubernetes_validate.validate(found[f"NetworkPolicy/{name}"], KUBERNETES, strict=True)
+        job_label = found[f"ServiceMonitor/{name}"]["spec"]["jobLabel"]
+        jobs.add(found[f"Service/{name}-nodes"]["metadata"]["labels"][job_label])
+        mounts = nodes["template"]["spec"]["containers"][0]["volumeMounts"]
+        directories |= {each.get("subPath") for each in mounts if each["name"] == "backups"}
+    assert (jobs, directories) == (set(names), {None, "cell1", "cell2"})
+
+
+@needs_helm
+def test_all_cells_are_restored_together() -> None:
+    found = rendered_with("cells=2,backups.claimName=saved,restore.file=a,perCell.1.restore.file=b")
+    for name, file in (("chat", "/backups/a"), ("chat-cell1", "/backups/b")):
+        assert found[f"StatefulSet/{name}"]["spec"]["replicas"] == 0
+        assert f"PersistentVolumeClaim/data-{name}-1" in found
+        assert found[f"Job/{name}-restore"]["spec"]["template"]["spec"]["containers"][0]["args"][1] == file

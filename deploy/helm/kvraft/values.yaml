@@ -13,6 +13,14 @@ replicas: 3
 invitations: {}
 #  4: kvraft1-...
 
+# Number of cells (docs/operating/sharding.md). `replicas`, `invitations` and `restore` apply to cell 0; each further cell
+# is a StatefulSet of `founders` pods. Drain and remove a cell with kvctl before you lower this.
+cells: 1
+# Overrides for one cell other than 0: founders, replicas, invitations, config, storage, resources, restore, affinity,
+# nodeSelector and tolerations.
+perCell: {}
+#  1: {replicas: 4, invitations: {4: kvraft1-...}}
+
 # Node settings (docs/operating/operations.md). The chart manages the cluster name, paths, TLS and the client and peer addresses.
 config: {}
 #  state_quota_bytes: 10000000000

@@ -17,6 +17,9 @@
   "ops_address" (include "kvraft.opsAddress" .)
   "local_socket" "/run/kvraft/admin.sock"
   "log_format" ((.Values.config).log_format | default "json") }}
+{{- if .cell }}
+{{- $_ := set $own "cell" .cell }}
+{{- end }}
 {{- if .Values.tls.enabled }}
 {{- $_ := set $own "tls_cert_file" "/etc/kvraft/clients/tls.crt" }}
 {{- $_ := set $own "tls_key_file" "/etc/kvraft/clients/tls.key" }}

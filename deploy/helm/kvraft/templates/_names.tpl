@@ -1,11 +1,19 @@
-{{/* Base name of all resources. */}}
+{{/* Base name of a cell's resources. */}}
 {{- define "kvraft.name" -}}
+{{- if .cell -}}
+{{ .Release.Name | trunc 41 | trimSuffix "-" }}-cell{{ .cell }}
+{{- else -}}
 {{ .Release.Name | trunc 50 | trimSuffix "-" }}
 {{- end }}
+{{- end }}
 
+{{/* The selector of cell 0 is immutable and has no cell label, so further cells use another name. */}}
 {{- define "kvraft.selector" -}}
-app.kubernetes.io/name: kvraft
+app.kubernetes.io/name: kvraft{{ if .cell }}-cell{{ end }}
 app.kubernetes.io/instance: {{ .Release.Name }}
+{{- if .cell }}
+kvraft/cell: {{ include "kvraft.name" . }}
+{{- end }}
 {{- end }}
 
 {{- define "kvraft.labels" -}}

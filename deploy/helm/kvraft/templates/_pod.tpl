@@ -36,7 +36,8 @@ volumeMounts:
   - {name: peers, mountPath: /etc/kvraft/peers, readOnly: true}
   {{- end }}
   {{- if .Values.backups.claimName }}
-  - {name: backups, mountPath: /backups}
+  {{- /* Each cell prunes its own backups, so each has its own directory. */}}
+  - {name: backups, mountPath: /backups{{ if .cell }}, subPath: cell{{ .cell }}{{ end }}}
   {{- end }}
   {{- if .Values.backups.keySecret }}
   - {name: backup-key, mountPath: /etc/kvraft/backups, readOnly: true}

@@ -1,3 +1,6 @@
+{{- include "kvraft.eachCell" (list . "kvraft.certificates") }}
+
+{{- define "kvraft.certificates" -}}
 {{- if .Values.tls.enabled }}
 {{- $name := include "kvraft.name" . }}
 {{- $domain := include "kvraft.domain" . }}
@@ -36,7 +39,7 @@ spec:
   usages: [server auth, client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   dnsNames: ["*.{{ $domain }}", "*.{{ $domain }}.{{ $suffix }}"]
-{{- if and .Values.gateway.replicas .Values.tls.clients.callersNeedCertificate }}
+{{- if and (not .cell) .Values.gateway.replicas .Values.tls.clients.callersNeedCertificate }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -49,5 +52,6 @@ spec:
   usages: [client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   commonName: {{ $name }}-gateway
+{{- end }}
 {{- end }}
 {{- end }}

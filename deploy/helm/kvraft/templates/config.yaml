@@ -1,3 +1,6 @@
+{{- include "kvraft.eachCell" (list . "kvraft.config") }}
+
+{{- define "kvraft.config" -}}
 {{- /* One file per pod, in a Secret because invitations are credentials. */ -}}
 {{- $name := include "kvraft.name" . }}
 {{- $domain := include "kvraft.domain" . }}
@@ -5,6 +8,9 @@
 {{- range $key, $value := .Values.config }}
 {{- if has $key (list "node_id" "initial_members" "members" "join") }}
 {{- fail (printf "config.%s is set per pod: use founders, replicas and invitations" $key) }}
+{{- end }}
+{{- if eq $key "cell" }}
+{{- fail "config.cell is set by the chart: use cells" }}
 {{- end }}
 {{- /* --set passes decimals and exponents as strings. */}}
 {{- if and (kindIs "string" $value) (regexMatch "_(ratio|bytes|ms|max)$" $key) }}
@@ -27,7 +33,7 @@ stringData:
   {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
   {{- $invitation := get $.Values.invitations (toString $pod) }}
   {{- if and (gt $pod (int $founders)) (not $invitation) }}
-  {{- fail (printf "pod %d joins an existing cluster: set invitations.%d to what `kvctl member add %s-%d.%s:7001 %s-%d.%s:7002` prints" $pod $pod $name $pod $domain $name $pod $domain) }}
+  {{- fail (printf "pod %d joins an existing cluster: set %sinvitations.%d to what `kvctl member add %s-%d.%s:7001 %s-%d.%s:7002` prints" $pod (include "kvraft.valuesPrefix" $) $pod $name $pod $domain $name $pod $domain) }}
   {{- end }}
   pod-{{ $pod }}.toml: |
     {{- with include "kvraft.configWarning" $ }}
@@ -47,3 +53,4 @@ stringData:
     ]
     {{- end }}
   {{- end }}
+{{- end }}

@@ -1,3 +1,6 @@
+{{- include "kvraft.eachCell" (list . "kvraft.network") }}
+
+{{- define "kvraft.network" -}}
 {{- if .Values.networkPolicy.enabled -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -13,6 +16,11 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "kvraft.selector" . | nindent 14 }}
+        {{- if gt (int (.Values.cells | default 1)) 1 }}
+        - podSelector:
+            matchLabels: {app.kubernetes.io/instance: {{ .Release.Name | quote }}}
+            matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [kvraft, kvraft-cell]}]
+        {{- end }}
     - ports: [{port: clients}]
       from:
         {{- if .Values.gateway.replicas }}
@@ -24,4 +32,5 @@ spec:
       {{- with .Values.networkPolicy.monitoring }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- end }}
 {{- end }}

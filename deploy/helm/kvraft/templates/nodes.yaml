@@ -1,3 +1,6 @@
+{{- include "kvraft.eachCell" (list . "kvraft.nodes") }}
+
+{{- define "kvraft.nodes" -}}
 {{- $name := include "kvraft.name" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -74,3 +77,4 @@ spec:
     - metadata: {name: data}
       spec:
         {{- include "kvraft.dataClaim" . | trim | nindent 8 }}
+{{- end }}

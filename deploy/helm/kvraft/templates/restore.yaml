@@ -1,3 +1,6 @@
+{{- include "kvraft.eachCell" (list . "kvraft.restore") }}
+
+{{- define "kvraft.restore" -}}
 {{- /* A Job rather than an init container, which would restore again whenever pod 1 lost its volume. */ -}}
 {{- if (.Values.restore).file }}
 {{- if not .Values.backups.claimName }}
@@ -53,4 +56,5 @@ spec:
       volumes:
         - {name: data, persistentVolumeClaim: {claimName: data-{{ $name }}-1}}
         {{- include "kvraft.volumes" . | trim | nindent 8 }}
+{{- end }}
 {{- end }}

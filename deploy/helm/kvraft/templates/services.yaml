@@ -1,3 +1,6 @@
+{{- include "kvraft.eachCell" (list . "kvraft.services") }}
+
+{{- define "kvraft.services" -}}
 {{- $name := include "kvraft.name" . -}}
 # The client endpoint: routes to ready nodes.
 apiVersion: v1
@@ -36,3 +39,4 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "kvraft.selector" . | nindent 6 }}
+{{- end }}
