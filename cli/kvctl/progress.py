@@ -35,6 +35,13 @@ def bar(title: str, total: Callable[[], float | None], *, is_hidden: bool = Fals
         yield lambda done, words: progress.update(task, completed=done, words=words)
 
 
+@contextmanager
+def transfer_bar(title: str) -> Iterator[Callable[[int, int], None]]:
+    """Yields the client library's progress callback, which takes the bytes transferred and the total."""
+    with bar(title, lambda: 1.0) as tell:
+        yield lambda done, total: tell(done / max(total, 1), f"{done / 1e6:,.1f} of {total / 1e6:,.1f} MB")
+
+
 @asynccontextmanager
 async def polled_bar(
     title: str, total: Callable[[], float | None], look: Callable[[], tuple[float, str]]

@@ -32,6 +32,7 @@ COMMANDS = {
     "group": "group.group",
     "msg": "msg.msg",
     "history": "history.history",
+    "media": "media.media",
     "push": "push.push",
     "settings": "settings.user_settings",
     "user": "user.user",

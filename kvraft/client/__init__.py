@@ -33,6 +33,7 @@ Modules:
     leases/              leases and automatic renewal
     users/               devices, sessions, prekeys, contacts, groups, settings, export and erasure
     messaging/           sending, receiving, queues, history and push
+    media/               uploads and downloads of media files
     recipes/             locks, elections and barriers
     sync/                the blocking client
     wire/                connections, batching, retries and failover
@@ -128,6 +129,7 @@ _NAMES = {
         "RevokeLeaseResult",
     ),
     "listing": ("Listing",),
+    "media.results": ("AdoptMediaStoreResult", "DeleteMediaResult", "MediaFile", "MediaPage", "MediaResult"),
     "messaging.events": (
         "MembershipChange",
         "MembershipChanged",

@@ -84,6 +84,11 @@ from kvraft.client.leases.results import Lease
 from kvraft.client.leases.results import LeasePage
 from kvraft.client.leases.results import RevokeLeaseResult
 from kvraft.client.listing import Listing
+from kvraft.client.media.results import AdoptMediaStoreResult
+from kvraft.client.media.results import DeleteMediaResult
+from kvraft.client.media.results import MediaFile
+from kvraft.client.media.results import MediaPage
+from kvraft.client.media.results import MediaResult
 from kvraft.client.messaging.events import MembershipChange
 from kvraft.client.messaging.events import MembershipChanged
 from kvraft.client.messaging.events import MessageDeleted
@@ -232,6 +237,7 @@ __all__ = [
     "AcknowledgeResult",
     "AddMemberResult",
     "AddMembersResult",
+    "AdoptMediaStoreResult",
     "Alarm",
     "AlarmKind",
     "AlreadyExists",
@@ -274,6 +280,7 @@ __all__ = [
     "DeleteContactResult",
     "DeleteDeadLettersResult",
     "DeleteGroupResult",
+    "DeleteMediaResult",
     "DeleteMessageResult",
     "DeletePushTokenResult",
     "DeleteRange",
@@ -337,6 +344,9 @@ __all__ = [
     "LogHash",
     "MarkReadResult",
     "Media",
+    "MediaFile",
+    "MediaPage",
+    "MediaResult",
     "Member",
     "MemberPage",
     "MembershipChange",

@@ -272,6 +272,8 @@ def _words(annotation: Any) -> str:
     parts = get_args(annotation)
     if get_origin(annotation) in (Union, types.UnionType):
         return " or ".join(map(_words, parts))
+    if get_origin(annotation) is Callable:
+        return "a function"
     if parts:
         return f"a sequence of {_words(parts[0])}"
     return "None" if annotation is type(None) else getattr(annotation, "__name__", str(annotation))

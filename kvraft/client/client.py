@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from kvraft.client.cluster import Cluster
     from kvraft.client.kv.keyspace import Kv
     from kvraft.client.leases.leases import Leases
+    from kvraft.client.media.files import MediaFiles
     from kvraft.client.messaging.history import History
     from kvraft.client.messaging.messages import Messages
     from kvraft.client.messaging.push import Push
@@ -161,6 +162,13 @@ class Client:
         from kvraft.client.messaging.history import History
 
         return History(self._failover, self._pipeline)
+
+    @lazily
+    def media(self) -> MediaFiles:
+        """The files of voice, video and image messages."""
+        from kvraft.client.media.files import MediaFiles
+
+        return MediaFiles(self._failover, self._pipeline)
 
     @lazily
     def push(self) -> Push:

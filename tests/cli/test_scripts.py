@@ -21,6 +21,7 @@ from tests.cli.served import Served, serving
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 BACKUP = "tests/cluster/test_backup.py restores one"
 CHANCE = "a token is made by chance: tests/cluster/test_auth.py"
+MEDIA = "needs a media store: tests/cluster/test_client_streams.py"
 WITHOUT_SCRIPT = {
     "auth enable": CHANCE,
     "token add": CHANCE,
@@ -39,6 +40,7 @@ WITHOUT_SCRIPT = {
     "log verify": "needs nodes with logs",
     "rolling-restart": "tests/cluster/test_members.py restarts nodes",
     "lock": "needs an event loop with signals",
+    **{f"media {each}": MEDIA for each in ("adopt", "delete", "download", "info", "list", "upload")},
     "msg import": "says how long it took",
     "msg receive": "needs a leader that delivers",
     "session watch": "goes on",

@@ -30,6 +30,7 @@ SECTIONS = {
     "Keys and values": ("kv",),
     "Leases, locks and elections": ("leases", "recipes"),
     "Messaging": ("messaging",),
+    "Media": ("media",),
     "User data": ("users",),
     "Authentication and RBAC": ("auth",),
     "Cluster administration": ("cluster", "rates", "backup_stream"),

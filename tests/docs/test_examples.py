@@ -166,6 +166,7 @@ def _prepare(client: SyncClient) -> None:
             client.lease.grant(1_000, lease_id=lease_id)
     with suppress(AlreadyExists):
         client.groups.create("family", "ada", member_ids=["alice", "bob"])
+    client.media.upload("alice", Path("avatar.png"), media_id="avatar")
     client.sessions.open("alice", "phone", 1234)
     client.auth.update_principal("chat-service", ["service"])
     client.contacts.update("alice", ContactUpdate(contact_id="bob", display_name="Bob"))

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import hashlib
 import secrets
 import sys
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.commands.media import upload_file
 from kvctl.connection import connect
 from kvctl.encoding import from_typed
 from kvctl.output import show
-from kvctl.parameters import BYTES, REVISION, TEXT, TTL, Seconds
+from kvctl.parameters import BYTES, FILE_OR_STDIN, REVISION, TEXT, TTL, Seconds
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
     from kvraft.client import SendResult
 
 TYPES = ("text", "voice", "video", "image", "location", "opaque")
+_KINDS = {"image": "image", "audio": "voice", "video": "video"}
+"""Content types by the first part of a MIME type."""
 DevicePayloads = tuple[tuple[str, str, str], ...]
 
 _GROUP = click.option("--group", is_flag=True, help="Treat TO as a group ID instead of a user ID.")
@@ -63,11 +68,16 @@ _REVISION = click.option(
     "--type",
     "kind",
     type=click.Choice(TYPES),
-    default="text",
-    show_default=True,
-    help="Content type of the message.",
+    help="Content type of the message (default: text, or the type of --file).",
 )
-@click.option("--media", metavar="URI", help="URI of an externally stored voice note, video or image.")
+@click.option("--media", metavar="URI", help="URI of an uploaded or externally stored file.")
+@click.option(
+    "--file",
+    "-f",
+    type=FILE_OR_STDIN,
+    metavar="FILE",
+    help="Upload this file (- for stdin) and attach it. TEXT is then an optional caption.",
+)
 @click.option(
     "--conversation", "conversation_id", default="", metavar="ID", help="Application-defined conversation ID."
 )
@@ -110,32 +120,44 @@ def send(
     text: str | None,
     device_payloads: DevicePayloads,
     message_id: str,
-    kind: str,
+    kind: str | None,
     media: str | None,
+    file: Path | None,
     delay_s: float | None,
     **options: Any,
 ) -> None:
     """Send a message and print the outcome.
 
-    Without TEXT or --device-payload, the payload is read from stdin. The outcome is the one a service sees,
-    so it reveals whether the recipient has blocked the sender. Exits with code 1 if the user or group does
-    not exist.
+    Without TEXT, --file or --device-payload, the payload is read from stdin. The outcome is the one a service
+    sees, so it reveals whether the recipient has blocked the sender. Exits with code 1 if the user or group
+    does not exist.
 
     \b
     kvctl msg send alice bob "hello"
     kvctl msg send alice family "dinner?" --group --receipt
     kvctl msg send alice bob "is typing" --ephemeral
     kvctl msg send alice bob "hello" --keep-history --copy-to-sender --device phone
+    kvctl msg send alice bob "my new picture" --file avatar.png
     """
+    if file is not None:
+        if media is not None:
+            raise click.UsageError("specify --media or --file, not both")
+        text = text or ""
     options |= _destination(destination, group=group) | _payloads(settings, text, device_payloads)
     message_id = message_id or secrets.token_hex(16)
     with connect(settings) as client:
         from kvraft.client import ContentType, Media, OutcomeUnknown
 
+        attached = None if media is None else Media(uri=media)
+        if file is not None:
+            # A retry with the same --id must attach the same URI, or it would be another message.
+            media_id = hashlib.sha256(f"{group}\0{destination}\0{message_id}".encode()).hexdigest()[:32]
+            attached = upload_file(client, options["sender_id"], file, media_id=media_id)
+            kind = kind or _KINDS.get(attached.mime_type.partition("/")[0], "opaque")
         try:
             sent = client.messages.send(
-                content_type=ContentType(kind),
-                media=None if media is None else Media(uri=media),
+                content_type=ContentType(kind or "text"),
+                media=attached,
                 message_id=message_id,
                 deliver_time=None if delay_s is None else datetime.now(UTC) + timedelta(seconds=delay_s),
                 for_service=True,

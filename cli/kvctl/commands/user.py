@@ -29,6 +29,7 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
     "STATE": answered(lambda each: "clean" if each.state_clean else "not yet"),
     "CLEAN SINCE": answered(lambda each: each.clean_time or "-"),
     "BACKUPS UNTIL": answered(lambda each: each.backups_until or "-"),
+    "MEDIA": answered(lambda each: "not yet" if each.media_pending else "clean"),
 }
 _NOTE = click.option(
     "--note", default="", metavar="TEXT", help="Note for the audit log, such as the requester and the reason."
@@ -109,7 +110,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
 def erasure(settings: Settings, *, erasure_id: int) -> None:
     """Show the progress of an erasure on each node.
 
-    Exits with code 1 if any endpoint is unreachable or still has the data in its files.
+    Exits with code 1 if any endpoint is unreachable or still has the data in its files or the media store.
 
     \b
     kvctl user erasure 42

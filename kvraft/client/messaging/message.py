@@ -77,13 +77,17 @@ def device_payloads_of(payloads: Mapping[tuple[str, str], bytes] | None) -> list
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Media:
-    """A reference to a file stored outside kvraft."""
+    """A reference to a file: one returned by `MediaFiles.upload`, or one stored outside kvraft."""
 
     uri: str
     size_bytes: int = 0
     mime_type: str = ""
     sha256: bytes = b""
     """SHA-256 of the file: 32 bytes, or empty."""
+
+    @classmethod
+    def of(cls, ref: message_pb2.MediaRef) -> Media:
+        return cls(uri=ref.uri, size_bytes=ref.size_bytes, mime_type=ref.mime_type, sha256=ref.sha256)
 
     def to_message(self) -> message_pb2.MediaRef:
         return message_pb2.MediaRef(
@@ -120,10 +124,7 @@ class Message:
 
     @classmethod
     def of(cls, message: message_pb2.Message) -> Message:
-        media = None
-        if message.HasField("media"):
-            ref = message.media
-            media = Media(uri=ref.uri, size_bytes=ref.size_bytes, mime_type=ref.mime_type, sha256=ref.sha256)
+        media = Media.of(message.media) if message.HasField("media") else None
         written = message.HasField("client_time")
         kind = content_type_of(message.content_type)
         return cls(

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from kvraft.client.sync.history import SyncHistory
     from kvraft.client.sync.kv import SyncKv
     from kvraft.client.sync.lease import SyncLeases
+    from kvraft.client.sync.media import SyncMediaFiles
     from kvraft.client.sync.messages import SyncMessages
     from kvraft.client.sync.prekeys import SyncPrekeys
     from kvraft.client.sync.push import SyncPush
@@ -118,6 +119,13 @@ class SyncClient:
         from kvraft.client.sync.history import SyncHistory
 
         return SyncHistory(self._client.history, self._thread)
+
+    @lazily
+    def media(self) -> SyncMediaFiles:
+        """As `Client.media`, blocking."""
+        from kvraft.client.sync.media import SyncMediaFiles
+
+        return SyncMediaFiles(self._client.media, self._thread)
 
     @lazily
     def push(self) -> SyncPush:

@@ -62,11 +62,13 @@ class Erasure:
     backups_until: datetime | None = None
     """When the last scheduled backup that may contain the user will be deleted; None if the node knows of no
     such backup."""
+    media_pending: bool = False
+    """Whether the media store may still hold files that this erasure or an earlier write deleted."""
 
     @property
     def is_clean(self) -> bool:
         """Whether the erasure is complete on this node."""
-        return self.applied and self.log_clean and self.state_clean
+        return self.applied and self.log_clean and self.state_clean and not self.media_pending
 
     @classmethod
     def of(cls, response: admin_pb2.GetErasureResponse) -> Erasure:
@@ -78,6 +80,7 @@ class Erasure:
             response.state_clean,
             response.clean_time.ToDatetime(UTC) if is_clean else None,
             response.backups_until.ToDatetime(UTC) if response.HasField("backups_until") else None,
+            response.media_pending,
         )
 
 

@@ -104,6 +104,14 @@ class Endpoint:
         call.add_done_callback(partial(_let_go, channel))
         return call
 
+    def client_stream(self, method: Method[ResponseT]) -> grpc.aio.StreamUnaryCall[Message, ResponseT]:
+        """Opens a stream of requests with one response. It has no deadline: the writer sets one per step."""
+        channel = self._connected()
+        call = channel.stream_unary(method.path, serialize, method.parse)(metadata=self._links.headers)
+        self._streams.add(call)
+        call.add_done_callback(partial(_let_go, channel))
+        return call
+
     async def is_reached(self, timeout_s: float) -> bool:
         """Connects, unless it is. Returns whether it could."""
         channel = self._connected()

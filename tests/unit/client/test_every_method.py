@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import io
 import os
 import signal
 import traceback
@@ -85,6 +86,10 @@ def right(hint: Any, name: str) -> Any:
     """A value of what is annotated so."""
     if name == "endpoint":
         return "h:1"
+    if name == "media" and str in typing.get_args(hint):
+        return "kvraft://media/k/k"
+    if name == "destination":
+        return io.BytesIO()
     values: dict[Any, Any] = {bytes: b"k", str: "k", int: 5, float: 5.0, bool: False}
     if hint is datetime:
         return datetime.now(UTC)

@@ -1,0 +1,120 @@
+"""The caller's files: sources of uploads and destinations of downloads. File I/O runs in threads."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+import os
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Protocol, cast, runtime_checkable
+
+_BLOCK_BYTES = 1 << 20
+
+Progress = Callable[[int, int], object]
+"""Receives the number of bytes transferred and the total."""
+
+
+@runtime_checkable
+class Readable(Protocol):
+    """A file object opened for reading in binary mode."""
+
+    def read(self, size: int, /) -> bytes: ...
+
+
+@runtime_checkable
+class Writable(Protocol):
+    """A buffered file object opened for writing in binary mode."""
+
+    def write(self, data: bytes, /) -> object: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Content:
+    """The content of an upload, which can be read again for a retry."""
+
+    file: IO[bytes]
+    start: int
+    size_bytes: int
+    sha256: bytes
+
+    async def chunks(self, chunk_bytes: int) -> AsyncIterator[bytes]:
+        """Yields the content from its start. It ends early if the file has been truncated."""
+        self.file.seek(self.start)
+        left = self.size_bytes
+        while left and (chunk := await asyncio.to_thread(self.file.read, min(left, chunk_bytes))):
+            left -= len(chunk)
+            yield chunk
+
+
+@asynccontextmanager
+async def content_of(source: bytes | str | Path | Readable) -> AsyncIterator[Content]:
+    """Reads a source once for its size and SHA-256. A source that cannot seek, such as a pipe, is copied to a
+    temporary file. Raises OSError or TypeError."""
+    if isinstance(source, io.TextIOBase):
+        raise TypeError("the file is open in text mode: open it with 'rb'")
+    with ExitStack() as stack:
+        if isinstance(source, bytes):
+            source = io.BytesIO(source)
+        elif isinstance(source, str | Path):
+            source = stack.enter_context(await asyncio.to_thread(Path(source).open, "rb"))
+        can_seek = getattr(source, "seekable", lambda: False)()
+        file = cast(IO[bytes], source) if can_seek else stack.enter_context(tempfile.TemporaryFile())
+        start, digest = file.tell(), hashlib.sha256()
+
+        def take(readable: Readable) -> bool:
+            block = readable.read(_BLOCK_BYTES)
+            digest.update(block)
+            if not can_seek:
+                file.write(block)
+            return bool(block)
+
+        while await asyncio.to_thread(take, source):
+            pass
+        yield Content(file, start, file.tell() - start, digest.digest())
+
+
+@asynccontextmanager
+async def output_to(destination: str | Path | Writable) -> AsyncIterator[Writable]:
+    """Opens a destination. A regular file gets its name only if the block succeeds, and is then durable.
+    Raises OSError or TypeError."""
+    if isinstance(destination, io.TextIOBase):
+        raise TypeError("the file is open in text mode: open it with 'wb'")
+    if not isinstance(destination, str | Path):
+        yield destination
+        return
+    path, unfinished = await asyncio.to_thread(_paths, Path(destination))
+    if unfinished is None:
+        with await asyncio.to_thread(path.open, "wb") as device:
+            yield device
+        return
+    try:
+        with _create(unfinished, path) as file:
+            yield file
+            file.flush()
+            await asyncio.to_thread(os.fsync, file.fileno())
+        unfinished.replace(path)
+    finally:
+        unfinished.unlink(missing_ok=True)
+
+
+def _paths(destination: Path) -> tuple[Path, Path | None]:
+    """Returns the final path and the temporary one; None for a pipe or device, which is written directly."""
+    if destination.exists() and not destination.is_file():
+        return destination, None
+    path = destination.resolve()  # replace a link's target, not the link
+    return path, path.with_name(f".kvraft-{os.urandom(8).hex()}.part")
+
+
+def _create(unfinished: Path, path: Path) -> IO[bytes]:
+    """Creates the temporary file, with no more permissions than the file that it replaces."""
+    mode = path.stat().st_mode & 0o666 if path.exists() else 0o666
+    try:
+        return open(unfinished, "xb", opener=lambda name, flags: os.open(name, flags, mode))
+    except OSError as error:
+        error.filename = str(path)
+        raise

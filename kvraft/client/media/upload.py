@@ -1,0 +1,69 @@
+"""The upload stream. After a failure it starts again on another node; the media ID deduplicates it."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+import grpc
+from google.protobuf.message import Message
+
+from kvraft.api.media_uris import ACCEPTED
+from kvraft.client.media.local import Content, Progress
+from kvraft.client.wire.endpoint import answer
+from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.method import Method
+from kvraft.client.wire.status import error_of_attempt
+from kvraft.v1 import media_pb2
+
+_UPLOAD = Method("/kvraft.v1.MediaService/UploadMedia", media_pb2.UploadMediaResponse.FromString)
+_CHUNK_BYTES = 256 << 10
+_RESTARTS_MAX = 3
+"""Number of interrupted transfers after which the timeout is no longer renewed."""
+
+_Call = grpc.aio.StreamUnaryCall
+
+
+async def upload(
+    failover: Failover, first: media_pb2.UploadMediaRequest, content: Content, progress: Progress
+) -> media_pb2.UploadMediaResponse:
+    """Sends the description `first`, then the content. Raises KvraftError or OSError."""
+    attempts = failover.attempts()
+    restarts = 0
+    while True:
+        endpoint = await attempts.next()
+        call = endpoint.client_stream(_UPLOAD)
+        is_accepted = False
+        try:
+            with suppress(asyncio.InvalidStateError):  # the call has ended, and its status is read below
+                is_accepted = await answer(_begin(call, first), attempts.time_s)
+                if is_accepted:
+                    await _send(call, content, progress, failover.timeout_s)
+            response = await answer(call, failover.timeout_s)
+        except grpc.aio.AioRpcError as status:
+            if is_accepted and restarts < _RESTARTS_MAX:
+                restarts += 1
+                attempts.succeeded()
+            attempts.failed(error_of_attempt(status, _UPLOAD, endpoint.address))
+        else:
+            progress(content.size_bytes, content.size_bytes)
+            return response
+        finally:
+            call.cancel()
+
+
+async def _begin(call: _Call[Message, media_pb2.UploadMediaResponse], first: Message) -> bool:
+    """Returns whether the node wants the content. If not, the call has ended with an error or a duplicate."""
+    await call.write(first)
+    return ACCEPTED in tuple(await call.initial_metadata())
+
+
+async def _send(
+    call: _Call[Message, media_pb2.UploadMediaResponse], content: Content, progress: Progress, step_s: float
+) -> None:
+    sent_bytes = 0
+    async for chunk in content.chunks(_CHUNK_BYTES):
+        progress(sent_bytes, content.size_bytes)
+        await answer(call.write(media_pb2.UploadMediaRequest(data=chunk)), step_s)
+        sent_bytes += len(chunk)
+    await answer(call.done_writing(), step_s)
