@@ -20,8 +20,9 @@ from kvraft.gateway import grpc_frames, reader_sessions
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.proxy.budget import Budget, Upload
+from kvraft.proxy.callers import is_long_poll
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
-from kvraft.v1 import message_pb2
+from kvraft.v1 import message_pb2, push_pb2
 
 READ_BYTES_MAX = 64 << 10
 """Size limit of a read request. Valid ones are much smaller, and a read may wait for a long time."""
@@ -93,14 +94,14 @@ class Call:
 
     def invoke(self, request: Message, method: MethodDescriptor | None = None) -> Awaitable[Message]:
         """Sends the request to the cluster. `method` replaces the admitted one, for conditional writes."""
-        if type(request) is message_pb2.PullMessagesRequest and request.wait.ToNanoseconds() > 0:
+        if is_long_poll(request):
             return self._long_poll(request)
         if type(request) is message_pb2.AcknowledgeMessagesRequest and not request.epoch:
             return reader_sessions.acknowledge(self.caller, request, self._timeout_s)
         return self.caller.call(method or self._method, request, self._timeout_s)
 
-    async def _long_poll(self, request: message_pb2.PullMessagesRequest) -> Message:
-        """Waits for messages. A gateway that stops cuts the wait short instead of dropping the call."""
+    async def _long_poll(self, request: Message) -> Message:
+        """Waits for messages or push entries. A gateway that stops cuts the wait short."""
         with self._shared.streams.open("polls") as end:
             polling = asyncio.create_task(self.caller.call(self._method, request, self._timeout_s))
             try:
@@ -109,6 +110,8 @@ class Call:
                     return polling.result()
             finally:
                 polling.cancel()
+        if type(request) is push_pb2.LeasePushEntriesRequest:
+            return push_pb2.LeasePushEntriesResponse()  # the worker asks another gateway
         request.ClearField("wait")
         return await self.caller.call(self._method, request, self._timeout_s)
 

@@ -1,8 +1,8 @@
 """Sessions for devices that read their messages over SSE, so that they count as online.
 
-The gateway opens the session with the reader's own token, on a lease that belongs to that one stream. It
-never replaces another session: it waits until that one ends. Readers do not know the epoch, so the gateway
-substitutes it in acknowledgements with epoch 0. Any gateway recognizes such a session by its `ADDRESS`.
+The gateway opens the session with the reader's own token, on a lease of its own. It never replaces another
+session: it waits until that one ends. Readers do not know the epoch, so the gateway substitutes it in
+acknowledgements with epoch 0. Any gateway recognizes such a session by its `ADDRESS`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
-from kvraft.client.users.session_watch import SessionEventKind, SessionWatch
+from kvraft.client.users.session_watch import SessionWatch
 from kvraft.proxy.backend import Caller
 from kvraft.v1 import lease_pb2, message_pb2, session_pb2
 
@@ -32,7 +32,6 @@ _RENEWALS_PER_TTL = 3
 _RETRY_S = 1.0
 _RELEASE_TIMEOUT_S = 2.0
 _ACKNOWLEDGE_ATTEMPTS = 3
-_STILL_OPEN = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
 _METHODS = {
     method.name: method
     for module in (lease_pb2, message_pb2, session_pb2)
@@ -43,6 +42,19 @@ _METHODS = {
 
 async def _call(caller: Caller, request: Message, timeout_s: float | None = None) -> Any:
     return await caller.call(_METHODS[operations()[type(request)].name], request, timeout_s)
+
+
+async def _find(
+    caller: Caller, user_id: str, device_id: str, timeout_s: float | None = None
+) -> session_pb2.GetSessionResponse | None:
+    request = session_pb2.GetSessionRequest(user_id=user_id, device_id=device_id)
+    try:
+        found: session_pb2.GetSessionResponse = await _call(caller, request, timeout_s)
+    except KvraftError as error:
+        if error.reason != Reason.SESSION_NOT_FOUND.name:
+            raise
+        return None
+    return found
 
 
 async def while_online(
@@ -74,13 +86,14 @@ async def while_online(
 class _ReaderSession:
     """The lease and session of one stream."""
 
-    __slots__ = ("_caller", "_device_id", "_lease_id", "_task", "_user_id")
+    __slots__ = ("_caller", "_device_id", "_epoch", "_lease_id", "_task", "_user_id")
 
     def __init__(self, caller: Caller, user_id: str, device_id: str) -> None:
         self._caller = caller
         self._user_id = user_id
         self._device_id = device_id
         self._lease_id = 0
+        self._epoch = 0
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -96,13 +109,15 @@ class _ReaderSession:
         self._task = asyncio.create_task(self._keep(revision))
 
     async def close(self) -> None:
-        """Revokes the lease, which ends the session. If that fails, the lease expires."""
+        """Closes the session. If that fails, it expires with the lease."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait((self._task,))
-        if self._lease_id:
+        if self._epoch:
+            request = session_pb2.CloseSessionRequest(
+                user_id=self._user_id, device_id=self._device_id, epoch=self._epoch
+            )
             with suppress(KvraftError):
-                request = lease_pb2.RevokeLeaseRequest(lease_id=self._lease_id)
                 await _call(self._caller, request, _RELEASE_TIMEOUT_S)
 
     async def _keep(self, revision: int) -> None:
@@ -121,6 +136,14 @@ class _ReaderSession:
 
     async def _open(self) -> int:
         """Opens a session unless the device has one. Returns a revision at which it has one."""
+        self._epoch = 0
+        found = await _find(self._caller, self._user_id, self._device_id)
+        if found is not None:
+            # Continuing an earlier stream's session avoids a gap when a reader reconnects with a new token.
+            self._lease_id = found.session.lease_id if found.session.gateway_address == ADDRESS else 0
+            if await self._renew_once():
+                self._epoch = found.session.epoch
+            return found.header.revision
         if not await self._renew_once():
             granted = await _call(self._caller, lease_pb2.GrantLeaseRequest(ttl_ms=TTL_S * 1_000))
             self._lease_id = granted.lease.lease_id
@@ -131,14 +154,8 @@ class _ReaderSession:
             gateway_address=ADDRESS,
             mode=session_pb2.OPEN_MODE_FAIL_IF_OPEN,
         )
-        try:
-            response = await _call(self._caller, request)
-        except KvraftError as error:
-            if error.reason != Reason.SESSION_OPEN.name:
-                raise
-            existing = session_pb2.GetSessionRequest(user_id=self._user_id, device_id=self._device_id)
-            response = await _call(self._caller, existing)
-        return int(response.header.revision)
+        self._epoch = int((await _call(self._caller, request)).session.epoch)
+        return self._epoch
 
     async def _renew(self) -> None:
         while True:
@@ -157,14 +174,13 @@ class _ReaderSession:
         return bool(self._lease_id)
 
     async def _until_ended(self, revision: int) -> None:
-        """Returns when the device's session ends after `revision`, whoever holds it."""
+        """Returns when the device's session ends or is replaced after `revision`, whoever holds it."""
         failover = self._caller.way().failover
         watch = SessionWatch(failover, user_ids=(self._user_id,), lease_id=0, from_revision=revision + 1)
         async with aclosing(watch.batches()) as batches:
             async for batch in batches:
-                for event in batch.events:
-                    if event.session.device_id == self._device_id and event.kind not in _STILL_OPEN:
-                        return
+                if any(event.session.device_id == self._device_id for event in batch.events):
+                    return
 
 
 async def acknowledge(
@@ -191,16 +207,13 @@ async def _reader_epoch(
 ) -> int | None:
     """Returns the epoch of the device's reader session, 0 if it has no session, and None if it has another
     kind or the caller may not look."""
-    asked = session_pb2.GetSessionRequest(user_id=request.user_id, device_id=request.device_id)
     try:
-        session = (await _call(caller, asked, timeout_s)).session
+        found = await _find(caller, request.user_id, request.device_id, timeout_s)
     except PermissionDenied:
         return None
-    except KvraftError as error:
-        if error.reason != Reason.SESSION_NOT_FOUND.name:
-            raise
+    if found is None:
         return 0
-    return session.epoch if session.gateway_address == ADDRESS else None
+    return found.session.epoch if found.session.gateway_address == ADDRESS else None
 
 
 def _with_epoch(

@@ -41,6 +41,7 @@ from kvraft.v1 import (
     lease_pb2,
     message_pb2,
     pipeline_pb2,
+    push_pb2,
     session_pb2,
     user_data_pb2,
 )
@@ -51,6 +52,7 @@ TOGETHER_BYTES_MAX = REQUEST_BYTES_MAX - 64
 """Of a write that travels with others: what it is wrapped in counts, too."""
 _WAIT_S_MAX = 3_600.0
 _WAIT_PRECISION_S = 0.1
+_LONG_POLLS = (message_pb2.PullMessagesRequest, push_pb2.LeasePushEntriesRequest)
 
 
 class Caller:
@@ -78,7 +80,7 @@ class Caller:
             return await Attempts(self._nodes.to_leader(self._headers), failover.pacing).call(known, request)
         if isinstance(request, cluster_pb2.StatusRequest):
             return await self._status(failover, method_of(method), request)
-        if isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait"):
+        if is_long_poll(request):
             return await _long_poll(failover, known, request, timeout_s)
         has_key = bool(getattr(request, "request_id", None) and request.request_id.idempotency_key)
         return await self._send(failover.attempts(repeatable=has_key or known.is_repeatable), known, request)
@@ -231,11 +233,13 @@ class Service(Caller):
 async def _long_poll(
     failover: Failover,
     method: Method[Message],
-    request: message_pb2.PullMessagesRequest,
+    request: message_pb2.PullMessagesRequest | push_pb2.LeasePushEntriesRequest,
     deadline_s: float | None,
 ) -> Message:
-    """Pulls messages. The wait adds to the gateway's timeout, but not to `deadline_s`, which a caller has
-    set. After a failover only the rest of the wait remains. Raises KvraftError."""
+    """Pulls messages or leases push entries. The wait adds to the gateway's timeout, but not to `deadline_s`,
+    which a caller has set. After a failover only the rest of the wait remains. Entries that a lost attempt
+    has leased return to the feed by themselves. Raises KvraftError."""
+    is_deduplicated = isinstance(request, push_pb2.LeasePushEntriesRequest) and request.HasField("request_id")
     clock = asyncio.get_running_loop().time
     # The node rejects a wait that is out of range.
     wait_s = min(max(0.0, request.wait.seconds + request.wait.nanos / 1e9), _WAIT_S_MAX)
@@ -245,7 +249,9 @@ async def _long_poll(
     while True:
         endpoint = await attempts.next()
         left_s = max(0.0, wait_ends_s - clock())
-        if wait_s - left_s > _WAIT_PRECISION_S:
+        if is_deduplicated:  # a retry must be the same request
+            left_s = wait_s
+        elif wait_s - left_s > _WAIT_PRECISION_S:
             request.wait.FromMilliseconds(round(left_s * 1_000))
         try:
             return await endpoint.unary(
@@ -260,9 +266,15 @@ def _fits_pipeline(request: Any) -> bool:
     return (
         not request.HasField("request_id")
         and not _is_ephemeral(request)
+        and not is_long_poll(request)
         and type(request) is not session_pb2.RevokeSessionsRequest  # takes up to a second
         and request.ByteSize() <= TOGETHER_BYTES_MAX
     )
+
+
+def is_long_poll(request: Any) -> bool:
+    """Returns whether a request waits at the node for messages or push entries."""
+    return type(request) in _LONG_POLLS and request.HasField("wait")
 
 
 def _is_ephemeral(request: Any) -> bool:

@@ -21,6 +21,7 @@ from kvraft.client.errors import (
     AlreadyExists,
     Compacted,
     DeadlineExceeded,
+    DeviceListStaleError,
     FailedPrecondition,
     InvalidArgument,
     KvraftError,
@@ -118,8 +119,9 @@ class Problem(Copyable):
         applied: Applied = "no",
         headers: Mapping[str, str] | None = None,
         fields: Mapping[str, str] | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> None:
-        """`fields`: what is wrong with each field of the request."""
+        """`fields`: what is wrong with each field of the request. `metadata`: as in google.rpc.ErrorInfo."""
         if len(detail) > _DETAIL_LENGTH_MAX:
             detail = f"{detail[:_DETAIL_LENGTH_MAX]}..."
         super().__init__(detail)
@@ -127,6 +129,7 @@ class Problem(Copyable):
         self.reason = reason
         self.applied: Applied = applied
         self.fields = dict(fields or {})
+        self.metadata = dict(metadata or {})
         self.headers = {
             **({"Retry-After": "1"} if status == 503 else {}),
             **({"WWW-Authenticate": "Bearer"} if status == 401 else {}),
@@ -144,6 +147,7 @@ class Problem(Copyable):
             "reason": self.reason,
             "applied": self.applied,
             **({"violations": self.fields} if self.fields else {}),
+            **({"metadata": self.metadata} if self.metadata else {}),
         }
         return json.dumps(members, ensure_ascii=False).encode()
 
@@ -173,8 +177,8 @@ def as_node(error: Exception, *, in_flight: bool = False) -> RequestError:
         reason = Reason.OUTCOME_UNKNOWN  # an attempt before the last may have been applied
     if in_flight and reason is Reason.UNIMPLEMENTED:
         reason = Reason.INVALID_ARGUMENT  # clients take UNIMPLEMENTED to mean that nothing was read
+    metadata = problem.metadata
     problem = problem_of(problem, in_flight=in_flight)
-    metadata = {"oldest_revision": str(error.oldest_revision)} if isinstance(error, Compacted) else None
     field = next(iter(problem.fields), None)
     return RequestError(reason, str(problem), field=field, metadata=metadata, applied=problem.applied)
 
@@ -199,7 +203,25 @@ def _of_client_error(error: KvraftError) -> Problem:
             _log.warning("cannot reach the cluster", error=str(error))
     headers = _retry_after(error.retry_after_s if isinstance(error, ResourceExhausted) else None)
     fields = {each.field: each.description for each in getattr(error, "violations", ())}
-    return Problem(status, error.reason, detail, applied=error.applied, headers=headers, fields=fields)
+    metadata = _metadata_of(error)
+    return Problem(
+        status, error.reason, detail, applied=error.applied, headers=headers, fields=fields, metadata=metadata
+    )
+
+
+def _metadata_of(error: Exception) -> dict[str, str]:
+    """Returns the part of a node's error metadata that callers need in order to recover."""
+    if isinstance(error, Compacted):
+        return {"oldest_revision": str(error.oldest_revision)}
+    if isinstance(error, DeviceListStaleError):
+        lists = {"missing_devices": error.missing, "extra_devices": error.extra}
+        return {
+            name: json.dumps(
+                [{"user_id": user, "device_id": id_} for user, id_ in devices], ensure_ascii=False
+            )
+            for name, devices in lists.items()
+        }
+    return {}
 
 
 def _of_own_error(error: RequestError) -> Problem:

@@ -136,7 +136,8 @@ class Connection:
         route = next(each for each in routes() if each.method is _RPCS[type(request)][1])
         fields = json_format.MessageToDict(request, preserving_proto_field_name=True)
         path = re.sub(r"\{(\w+)\}", lambda match: quote(fields.pop(match[1]), safe=""), route.template)
-        path, body = (path, fields) if route.body else (f"{path}?{urlencode(fields)}", None)
+        body = fields.get(route.body, fields)  # the field that the route names, or all of them
+        path, body = (path, body) if route.body else (f"{path}?{urlencode(fields)}", None)
         answer = self._gateway.ask(route.verb, path, body, self._headers(key))
         if answer.status != 200:
             return of_problem(answer.json)

@@ -110,6 +110,23 @@ def test_a_reader_yields_to_other_sessions(site: Site) -> None:
             lease = site.open_session("dan")
 
 
+@pytest.mark.nightly
+def test_a_second_stream_continues_the_session(site: Site) -> None:
+    path = f"{inbox('kim')}?online=true"
+    site.login("kim")
+    site.service.messages.send("sender", to="kim", payload=b"hello")
+    with site.stream(path, site.cluster.user_token("kim", lifetime_s=3)) as expiring:
+        next_event(expiring)
+        session = site.session("kim")
+        assert next_event(expiring)["reason"] == "CREDENTIALS_INVALID"
+    with site.stream(path, site.login("kim")) as renewed:
+        next_event(renewed)
+        assert site.session("kim") == session != {}
+    until(lambda: not site.session("kim"), "the end of the session")
+    lease = site.gateway.ask("GET", f"/v1/leases/{session['leaseId']}", headers=bearer(site.login("kim")))
+    assert lease.status == 200, "the session was closed, it did not expire"
+
+
 def test_a_socket_follows_presence_across_a_token_refresh(site: Site) -> None:
     token = site.login("eve")
     site.login("fay")

@@ -54,6 +54,12 @@ _PROBLEM: Json = {
             "additionalProperties": {"type": "string"},
             "description": "Error message for each invalid field.",
         },
+        "metadata": {
+            "type": "object",
+            "additionalProperties": {"type": "string"},
+            "description": "`oldest_revision` for COMPACTED; `missing_devices` and `extra_devices`, as JSON "
+            "text, for DEVICE_LIST_STALE.",
+        },
     },
 }
 

@@ -1,0 +1,128 @@
+"""History, edits, settings and push through each protocol of the gateway, with end users' JWTs."""
+
+from __future__ import annotations
+
+import base64
+import json
+import uuid
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Any
+
+import grpc
+import pytest
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
+from google.rpc import error_details_pb2
+from grpc_status import rpc_status
+
+from kvraft.testing import LocalCluster
+from kvraft.v1 import history_pb2, message_pb2, message_pb2_grpc, push_pb2, session_pb2, settings_pb2
+from tests.cluster.fronts import Front, bearer, secured_front
+from tests.cluster.harness import PATIENCE_S
+from tests.cluster.routes import OK, REQUEST_ROUTES, Connection
+
+pytestmark = pytest.mark.slow
+READS = ("Get", "List")
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[LocalCluster]:
+    with LocalCluster(1, auth=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def gateway(cluster: LocalCluster) -> Iterator[Front]:
+    with secured_front(cluster) as gateway:
+        yield gateway
+
+
+class User:
+    """An end user on one route."""
+
+    def __init__(self, cluster: LocalCluster, gateway: Front, route: str, name: str) -> None:
+        self.id = f"{name}-{route}"
+        self._gateway, self._route = gateway, route
+        self._token = cluster.user_token(self.id, device_id="phone")
+        self.does(session_pb2.RegisterDeviceRequest(user_id=self.id, device_id="phone"))
+
+    def tries(self, request: Message) -> Any:
+        is_read = type(request).__name__.startswith(READS)
+        route = "unary" if is_read and self._route == "Pipeline" else self._route  # it carries only writes
+        with closing(Connection(route, self._gateway, self._token)) as connection:
+            return connection.call(request, "" if is_read else str(uuid.uuid4()))
+
+    def does(self, request: Message) -> Any:
+        outcome = self.tries(request)
+        assert outcome.verdict == OK, outcome
+        return outcome.result
+
+
+def text_to(user_id: str, **fields: Any) -> message_pb2.SendMessageRequest:
+    message = {"message_id": "1", "user_id": user_id, "content_type": "CONTENT_TYPE_TEXT", "payload": b"hi"}
+    return message_pb2.SendMessageRequest(message=message, **fields)
+
+
+@pytest.mark.parametrize("route", REQUEST_ROUTES)
+def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway: Front, route: str) -> None:
+    ann, bob = (User(cluster, gateway, route, name) for name in ("ann", "bob"))
+    chat = {"user_id": bob.id, "peer_id": ann.id}
+    device = {"user_id": bob.id, "device_id": "phone"}
+    ann.does(text_to(bob.id, keep_history=True))
+    ann.does(message_pb2.EditMessageRequest(message_id="1", user_id=bob.id, payload=b"edited"))
+    (entry,) = bob.does(history_pb2.ListHistoryRequest(**chat)).entries
+    assert entry.message.payload == b"edited"
+    hidden = {"presence_visibility": "PRESENCE_VISIBILITY_NOBODY"}
+    for request in (
+        history_pb2.ListHistoryRequest(**chat),
+        history_pb2.ListConversationsRequest(user_id=bob.id),
+        history_pb2.GetConversationRequest(**chat),
+        history_pb2.MarkReadRequest(**chat, through_revision=entry.revision),
+        settings_pb2.UpdateUserSettingsRequest(user_id=bob.id, settings=hidden),
+        settings_pb2.GetUserSettingsRequest(user_id=bob.id),
+        push_pb2.SetPushTokenRequest(**device, token={"token": "secret"}),
+        push_pb2.ListPushTokensRequest(user_id=bob.id),
+        push_pb2.DeletePushTokenRequest(**device),
+    ):
+        assert ann.tries(request).reason == "FORBIDDEN", request
+        bob.does(request)
+    deletion = message_pb2.DeleteMessageRequest(message_id="1", sender_id=ann.id, user_id=bob.id)
+    assert bob.tries(deletion).reason == "FORBIDDEN"
+    assert ann.does(deletion).deleted
+    assert bob.tries(push_pb2.LeasePushEntriesRequest(max_entries=1)).reason == "FORBIDDEN"
+
+
+@pytest.mark.parametrize("caller", ["user", "service"])
+def test_a_stale_device_list_names_the_devices(cluster: LocalCluster, gateway: Front, caller: str) -> None:
+    ann, bob = (User(cluster, gateway, "REST", f"{name}-{caller}") for name in ("ann", "bob"))
+    headers = bearer(cluster.user_token(ann.id) if caller == "user" else cluster.service_token)
+    request = text_to(bob.id, device_payloads=[{"user_id": bob.id, "device_id": "gone"}])
+    request.message.sender_id, request.message.sender_device_id = ann.id, "phone"
+
+    rest = gateway.ask("POST", "/v1/messages", MessageToDict(request), headers).json["metadata"]
+    path, binary = "/kvraft.v1.MessageService/SendMessage", {"Content-Type": "application/proto"}
+    connect = gateway.ask("POST", path, request.SerializeToString(), headers | binary).json["details"][0]
+    with grpc.insecure_channel(gateway.address) as channel, pytest.raises(grpc.RpcError) as refused:
+        message_pb2_grpc.MessageServiceStub(channel).SendMessage(
+            request, metadata=[("authorization", headers["Authorization"])], timeout=PATIENCE_S
+        )
+    infos = (base64.b64decode(connect["value"] + "=="), rpc_status.from_call(refused.value).details[0].value)
+    for metadata in (rest, *(error_details_pb2.ErrorInfo.FromString(each).metadata for each in infos)):
+        assert json.loads(metadata["missing_devices"]) == [{"user_id": bob.id, "device_id": "phone"}]
+        assert json.loads(metadata["extra_devices"]) == [{"user_id": bob.id, "device_id": "gone"}]
+
+
+def test_a_worker_waits_for_push_entries(cluster: LocalCluster, gateway: Front) -> None:
+    ann, bob = (User(cluster, gateway, "REST", name) for name in ("sender", "sleeper"))
+    bob.does(push_pb2.SetPushTokenRequest(user_id=bob.id, device_id="phone", token={"token": "secret"}))
+
+    def lease(wait: str) -> Any:
+        return gateway.ask("POST", "/v1/pushEntries:lease", {"wait": wait}, bearer(cluster.admin_token)).json
+
+    with ThreadPoolExecutor(1) as worker:
+        waiting = worker.submit(lease, "50s")
+        assert lease("0.3s")["entries"] == []
+        ann.does(text_to(bob.id))
+        assert [entry["userId"] for entry in waiting.result(PATIENCE_S)["entries"]] == [bob.id]
