@@ -1,15 +1,23 @@
-"""Serves the example page and a development login for `kvraft dev --auth`.
+"""Runs the example messenger: a secured development cluster, the page and a development login.
 
-    python examples/browser/server.py --data-dir ./data
+    python examples/browser/server.py
 
-`GET /token?user=ann&device=browser` signs a JWT for any name, without a password. In production this is the
-job of your login service.
+`GET /token?user=ann&device=laptop` signs a JWT for any name, without a password. In production this is the
+job of your login service. Everything else in the page goes directly to the gateway.
 """
 
 from __future__ import annotations
 
 import json
-from contextlib import suppress
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -21,50 +29,134 @@ import click
 
 from kvraft.local.issuer import LocalIssuer
 
+PUBLIC = Path(__file__).with_name("public")
+NODES = 3
+
+
+@dataclass(frozen=True)
+class Site:
+    """The settings of the page."""
+
+    gateway: str
+    """The gateway's origin, or "" if a reverse proxy serves it on the page's."""
+    issuer: LocalIssuer | None
+    """None for a cluster without auth."""
+    lifetime_s: int
+
+    @property
+    def content_security_policy(self) -> str:
+        """Allows only this site's files and the gateway, and forbids turning strings into HTML."""
+        sources = f"'self' {self.gateway}"
+        return (
+            f"default-src 'none'; script-src 'self'; style-src 'self'; img-src {sources} blob:; "
+            f"media-src {sources} blob:; connect-src {sources} {self.gateway.replace('http', 'ws', 1)}; "
+            "form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+        )
+
 
 class Handler(SimpleHTTPRequestHandler):
-    """Serves this directory and `/token`."""
+    """Serves `public`, `/config.json` and `/token`."""
 
-    def __init__(self, issuer: LocalIssuer, lifetime_s: int, *arguments: Any) -> None:
-        self._issuer = issuer
-        self._lifetime_s = lifetime_s
-        super().__init__(*arguments, directory=str(Path(__file__).parent))
+    def __init__(self, site: Site, *arguments: Any) -> None:
+        self._site = site
+        super().__init__(*arguments, directory=str(PUBLIC))
 
     def do_GET(self) -> None:
-        """Responds with a token or a file."""
+        """Responds with the configuration, a token or a file."""
         url = urlsplit(self.path)
-        if url.path != "/token":
+        # Another site could otherwise obtain tokens by pointing its own name at this address.
+        if self.headers.get("Host", "").partition(":")[0] not in ("localhost", "127.0.0.1"):
+            self.send_error(HTTPStatus.FORBIDDEN, "use http://localhost")
+        elif url.path == "/config.json":
+            self._send_json({"gateway": self._site.gateway})
+        elif url.path == "/token":
+            self._send_token(dict(parse_qsl(url.query)))
+        else:
             super().do_GET()
-            return
-        query = dict(parse_qsl(url.query))
+
+    def end_headers(self) -> None:
+        """Adds the security headers to every response."""
+        self.send_header("Content-Security-Policy", self._site.content_security_policy)
+        self.send_header("X-Content-Type-Options", "nosniff")
+        self.send_header("Cache-Control", "no-store")
+        super().end_headers()
+
+    def log_request(self, *_: Any) -> None:
+        """Keeps the terminal free for the cluster's events. Errors are still logged."""
+
+    def _send_token(self, query: dict[str, str]) -> None:
+        issuer, lifetime_s = self._site.issuer, self._site.lifetime_s
         if "user" not in query:
             self.send_error(HTTPStatus.BAD_REQUEST, "the parameter `user` is required")
-            return
-        token = self._issuer.mint(
-            query["user"], device_id=query.get("device", ""), lifetime_s=self._lifetime_s
-        )
+        elif issuer is None:
+            self._send_json({})
+        else:
+            token = issuer.mint(query["user"], device_id=query.get("device", ""), lifetime_s=lifetime_s)
+            self._send_json({"token": token, "expiresIn": lifetime_s})
+
+    def _send_json(self, value: object) -> None:
         self.send_response(HTTPStatus.OK)
         self.send_header("Content-Type", "application/json")
-        self.send_header("Cache-Control", "no-store")
         self.end_headers()
-        self.wfile.write(json.dumps({"token": token, "expiresIn": self._lifetime_s}).encode())
+        self.wfile.write(json.dumps(value).encode())
 
 
-@click.command()
-@click.option("--data-dir", type=Path, required=True, help="Data directory of `kvraft dev --auth`.")
-@click.option("--port", default=8000, show_default=True, help="Port of the page.")
-@click.option("--gateway", default="http://localhost:7007", show_default=True, help="URL of the gateway.")
+class Server(ThreadingHTTPServer):
+    """Accepts the burst of connections with which a browser loads the modules."""
+
+    request_queue_size = 128
+
+
+@contextmanager
+def dev_cluster(data_dir: Path, base_port: int, origin: str, server: Server) -> Iterator[str]:
+    """Runs `kvraft dev --auth` and yields its gateway's origin. If the cluster exits, so does `server`."""
+    port = base_port + 2 * NODES
+    command = [sys.executable, "-m", "kvraft", "dev", "--auth", f"--nodes={NODES}", f"--data-dir={data_dir}"]
+    command += [f"--base-port={base_port}", f"--allow-origin={origin}"]
+    with subprocess.Popen(command) as cluster:  # noqa: S603 - this interpreter, with the user's own flags
+        try:
+            while not (_is_listening(port) and LocalIssuer.exists(data_dir)):
+                if cluster.poll() is not None:
+                    raise click.ClickException("the cluster did not start")
+                time.sleep(0.1)
+            threading.Thread(target=lambda: (cluster.wait(), server.shutdown()), daemon=True).start()
+            yield f"http://localhost:{port}"
+        finally:
+            cluster.terminate()
+
+
+def _is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@click.command(context_settings={"show_default": True})
+@click.option("--data-dir", type=Path, default="dev-data", help="Data directory of the cluster.")
+@click.option("--port", type=click.IntRange(1, 65_535), default=8000, help="Port of the page.")
 @click.option(
-    "--lifetime-s", type=click.IntRange(4, 86_400), default=300, show_default=True, help="Token lifetime."
+    "--base-port", type=click.IntRange(1, 65_000), default=7001, help="First of the cluster's 7 ports."
 )
-def main(*, data_dir: Path, port: int, gateway: str, lifetime_s: int) -> None:
-    """Serve the example page and a development login."""
-    if not LocalIssuer.exists(data_dir):
-        raise click.UsageError(f"run `kvraft dev --auth --data-dir {data_dir}` first")
-    handler = partial(Handler, LocalIssuer(data_dir), lifetime_s)
-    with ThreadingHTTPServer(("127.0.0.1", port), handler) as server, suppress(KeyboardInterrupt):
-        for user, transport in (("ann", "sse"), ("bob", "socket")):
-            click.echo(f"http://localhost:{port}/?user={user}&transport={transport}&gateway={gateway}")
+@click.option(
+    "--gateway",
+    metavar="ORIGIN",
+    help="Use this running gateway instead of starting a cluster; '' if it is on the page's origin. "
+    "--data-dir must then be that of its `kvraft dev --auth`, unless auth is disabled.",
+)
+@click.option("--lifetime-s", type=click.IntRange(4, 86_400), default=300, help="Token lifetime in seconds.")
+def main(*, data_dir: Path, port: int, base_port: int, gateway: str | None, lifetime_s: int) -> None:
+    """Run the example messenger until Ctrl-C."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    origin = f"http://localhost:{port}"
+    with suppress(KeyboardInterrupt), ExitStack() as stack:
+        try:
+            server = stack.enter_context(Server(("127.0.0.1", port), SimpleHTTPRequestHandler))
+        except OSError as error:
+            raise click.ClickException(f"cannot listen on port {port}: {error}; use --port") from None
+        if gateway is None:
+            gateway = stack.enter_context(dev_cluster(data_dir, base_port, origin, server))
+        issuer = LocalIssuer(data_dir) if LocalIssuer.exists(data_dir) else None
+        server.RequestHandlerClass = partial(Handler, Site(gateway.rstrip("/"), issuer, lifetime_s))
+        click.echo(f"messenger: open {origin} in one tab for each user or device")
         server.serve_forever()
 
 

@@ -1,0 +1,246 @@
+"""Runs `examples/browser` in Chromium: the processes in front of a cluster, and a user's actions."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import jwt
+import pytest
+
+from bench.processes import running
+from kvraft.local.ports import free_ports
+from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
+from tests.docs.blocks import ROOT
+
+playwright = pytest.importorskip("playwright.async_api", reason="Playwright is not installed: make tools")
+CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
+NGINX = shutil.which("nginx") or shutil.which("/usr/sbin/nginx")
+NEEDS_CHROMIUM = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="there is no chromium on PATH"),
+]
+
+SERVER = ROOT / "examples" / "browser" / "server.py"
+LOCATION = {"latitude": 46.55803, "longitude": 7.83521}
+SUBMIT = """(texts) => texts.forEach((text) => {
+    document.querySelector("#text").value = text;
+    document.querySelector("#composer").requestSubmit();
+})"""
+
+expect = playwright.expect
+expect.set_options(timeout=PATIENCE_S * 1_000)
+
+
+def secured_cluster(directory: Path) -> Cluster:
+    """Returns a cluster like that of `kvraft dev --auth`."""
+    return Cluster(directory, auth=True, flags=[f"--media-store={directory / 'media'}"])
+
+
+class Browser:
+    """Chromium with a simulated camera, microphone and location."""
+
+    def __init__(self, chromium: Any, options: dict[str, Any]) -> None:
+        self._chromium, self._options = chromium, options
+        self.faults: list[str] = []
+        """Uncaught exceptions and Content-Security-Policy violations of all pages."""
+
+    @classmethod
+    async def launch(cls, stack: AsyncExitStack, **options: Any) -> Browser:
+        driver = await stack.enter_async_context(playwright.async_playwright())
+        flags = ["--use-fake-device-for-media-stream"]
+        chromium = await driver.chromium.launch(executable_path=CHROMIUM, args=flags)
+        stack.push_async_callback(chromium.close)
+        return cls(chromium, {"viewport": {"width": 720, "height": 480}, **options})
+
+    async def new_profile(self) -> Any:
+        profile = await self._chromium.new_context(
+            ignore_https_errors=True,
+            permissions=["camera", "microphone", "geolocation"],
+            geolocation=LOCATION,
+            **self._options,
+        )
+        profile.set_default_timeout(PATIENCE_S * 1_000)
+        profile.on("weberror", lambda failure: self.faults.append(str(failure.error)))
+        profile.on("console", self._note_violation)
+        return profile
+
+    async def new_page(self) -> Any:
+        """Returns a page with a profile of its own, as on a separate device."""
+        return await (await self.new_profile()).new_page()
+
+    def _note_violation(self, line: Any) -> None:
+        if "Content Security Policy" in line.text:
+            self.faults.append(line.text)
+
+
+class Device:
+    """One tab. Every method waits for its effect on the page."""
+
+    def __init__(self, page: Any) -> None:
+        self.page = page
+        self.dialog = page.locator("dialog[open]")
+        self.subtitle = page.locator("#chat-subtitle")
+        self.texts = page.locator(".message .text")
+        self.received = page.locator(".message:not(.own) .text")
+        self.events = page.locator("#messages .event")
+        self.titles = page.locator(".conversation .name")
+
+    async def has_status(self, status: str) -> None:
+        await expect(self.page.locator("#status")).to_have_text(status)
+
+    async def press(self, name: str, within: Any = None) -> None:
+        await (within or self.page).get_by_role("button", name=name, exact=True).click()
+
+    def row(self, title: str) -> Any:
+        return self.page.locator(
+            ".conversation", has=self.page.locator(".name").get_by_text(title, exact=True)
+        )
+
+    def message(self, text: str) -> Any:
+        return self.page.locator(".message", has=self.page.get_by_text(text, exact=True))
+
+    async def has_unread(self, title: str, count: int) -> None:
+        await expect(self.row(title)).to_have_count(1)
+        await expect(self.row(title).locator(".unread")).to_have_text([f"{count} unread"] if count else [])
+
+    async def has_receipt(self, text: str, label: str) -> None:
+        await expect(self.message(text).locator(".receipt")).to_have_attribute("aria-label", label)
+
+    async def select(self, title: str) -> None:
+        await self.row(title).click()
+        await expect(self.page.locator("#chat-title")).to_have_text(title)
+
+    async def start_chat(self, peer: str) -> None:
+        await self.press("New chat")
+        await self.dialog.get_by_label("User name").fill(peer)
+        await self.page.keyboard.press("Enter")
+        await expect(self.page.locator("#chat-title")).to_have_text(peer)
+
+    async def create_group(self, title: str, members: str) -> None:
+        await self.press("New group")
+        await self.dialog.get_by_label("Title").fill(title)
+        await self.dialog.get_by_label("Members").fill(members)
+        await self.press("Create group")
+        await expect(self.page.locator("#chat-title")).to_have_text(title)
+
+    async def choose(self, dialog: str, option: str, *, checked: bool = True) -> None:
+        """Sets a checkbox or radio button in a dialog, and waits until the cluster has accepted it."""
+        await self.press(dialog)
+        await self.dialog.get_by_label(option, exact=True).set_checked(checked)
+        await self.close_dialog()
+
+    async def close_dialog(self) -> None:
+        await expect(self.dialog).to_have_attribute("aria-busy", "false")
+        await expect(self.dialog.locator(".error")).to_be_empty()
+        await self.press("Done")
+
+    async def say(self, text: str) -> None:
+        await self.page.get_by_label("Message", exact=True).fill(text)
+        await self.page.keyboard.press("Enter")
+
+    async def queue(self, texts: Sequence[str]) -> None:
+        """Submits many messages at once."""
+        await self.page.evaluate(SUBMIT, texts)
+
+    async def has_sent_all(self) -> None:
+        await expect(self.page.locator(".receipt.sending, .receipt.failed")).to_have_count(0)
+
+    async def attach(self, name: str, mime_type: str, content: bytes) -> None:
+        async with self.page.expect_file_chooser() as chooser:
+            await self.press("Attach a photo or video")
+        await (await chooser.value).set_files({"name": name, "mimeType": mime_type, "buffer": content})
+
+    async def record(self, button: str) -> None:
+        await self.press(button)
+        await self.press("Send recording")  # enabled after one second
+        await expect(self.dialog).to_have_count(0)
+
+
+class Site:
+    """The processes in front of a cluster, and a browser."""
+
+    def __init__(self, cluster: Cluster, directory: Path, stack: AsyncExitStack) -> None:
+        self.cluster, self.directory, self._stack = cluster, directory, stack
+        self.proxy_port, self.page_port, *self.gateway_ports = free_ports(4)
+        self.url = f"https://localhost:{self.proxy_port}/"
+        self.browser: Any = None
+        self.profile: Any = None
+        """If set, all pages share these cookies."""
+
+    def start(self, name: str, command: Sequence[str], port: int) -> int:
+        (logs := self.directory / name).mkdir()
+        return self._stack.enter_context(running([command], [port], logs))[0]
+
+    def start_gateway(self, index: int, *flags: str) -> int:
+        port = self.gateway_ports[index]
+        command = [sys.executable, "-m", "kvraft", "gateway", f"--listen=127.0.0.1:{port}", *flags]
+        command += [
+            f"--endpoints={self.cluster.endpoints}",
+            "--log-level=debug",
+            *tls_flags(self.cluster.tls),
+        ]
+        return self.start(f"gateway{index}", command, port)
+
+    def start_pages(self, gateway: str = "", lifetime_s: int = 300) -> None:
+        arguments = [f"--data-dir={self.cluster.directory}", f"--gateway={gateway}"]
+        arguments += [f"--port={self.page_port}", f"--lifetime-s={lifetime_s}"]
+        self.start("pages", [sys.executable, str(SERVER), *arguments], self.page_port)
+
+    def start_on_two_origins(self, gateway_host: str = "localhost", allowed: str = "") -> None:
+        """Starts a gateway and the pages without a proxy, as the example does."""
+        origin = f"http://localhost:{self.page_port}"
+        self.url = f"{origin}/"
+        self.start_gateway(0, f"--allow-origin={allowed or origin}")
+        self.start_pages(f"http://{gateway_host}:{self.gateway_ports[0]}")
+
+    def start_nginx(self) -> None:
+        """Changes only addresses and paths in the shipped configuration."""
+        here = self.directory / "nginx"
+        files = dict(flag.split("=", 1) for flag in self.cluster.certificates.flags(1))
+        kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+        text = (ROOT / "deploy" / "load-balancers" / "nginx.conf").read_text()
+        for shipped, local in {
+            "10.0.0.10:443": f"127.0.0.1:{self.proxy_port}",
+            "10.0.0.4:8080": f"127.0.0.1:{self.gateway_ports[0]}",
+            "10.0.0.5:8080": f"127.0.0.1:{self.gateway_ports[1]}",
+            "10.0.0.6:8000": f"127.0.0.1:{self.page_port}",
+            "/etc/nginx/tls/cert.pem": files["--tls-cert-file"],
+            "/etc/nginx/tls/key.pem": files["--tls-key-file"],
+            "/var/log/nginx": str(here),
+            "http {": "http {" + "".join(f"{kind}_temp_path {here / kind};" for kind in kinds),
+        }.items():
+            text = text.replace(shipped, local)
+        assert "10.0.0." not in text
+        (file := self.directory / "nginx.conf").write_text(text)
+        options = f"daemon off; master_process off; pid {here}/pid; error_log stderr info;"
+        self.start("nginx", [NGINX, "-e", "stderr", "-c", str(file), "-g", options], self.proxy_port)
+
+    async def start_browser(self, **options: Any) -> None:
+        self.browser = await Browser.launch(self._stack, **options)
+
+    async def open(
+        self, user: str, transport: str = "socket", device: str = "browser", token: str = ""
+    ) -> Device:
+        """Opens the page. With `token`, its login always returns that one."""
+        page = await (self.profile or self.browser).new_page()
+        if token:
+            await page.route(
+                "**/token?*", lambda route: route.fulfill(json={"token": token, "expiresIn": 3_600})
+            )
+        await page.goto(f"{self.url}?{urlencode({'user': user, 'device': device, 'transport': transport})}")
+        opened = Device(page)
+        await opened.has_status("Connected")
+        return opened
+
+    def long_token(self, user: str, device: str) -> str:
+        """Returns a JWT that does not fit into one cookie."""
+        token = self.cluster.user_token(user, device_id=device)
+        claims = jwt.decode(token, options={"verify_signature": False}) | {"groups": "x" * 3_500}
+        key = (self.cluster.directory / "auth" / "issuer-key.pem").read_bytes()
+        return jwt.encode(claims, key, "ES256", jwt.get_unverified_header(token))

@@ -1,0 +1,70 @@
+"""python -m tests.docs.messenger_picture    takes the screenshot for README.md"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.docs.blocks import ROOT
+from tests.docs.messenger import Device, Site, expect, secured_cluster
+
+PICTURE = ROOT / "docs" / "clients" / "messenger.png"
+GROUP = "Weekend hike"
+LANDSCAPE = """<svg xmlns="http://www.w3.org/2000/svg" width="280" height="130">
+  <path fill="#bfe0f7" d="M0 0h280v130H0z"/><circle fill="#ffe08a" cx="232" cy="30" r="15"/>
+  <path fill="#7f96b8" d="M0 100l62-62 40 36 42-54 66 70 28-24 42 38v26H0z"/>
+  <path fill="#fff" d="M144 20l-19 24 13-4 8 9 8-9 14 5zM62 38L47 53l10-2 6 6 5-6 11 2z"/>
+  <path fill="#5c9c6b" d="M0 104q70-22 140 0t140-4v30H0z"/></svg>"""
+
+
+async def draw_photo(site: Site) -> bytes:
+    page = await site.browser.new_page()
+    await page.set_content(LANDSCAPE)
+    return await page.locator("svg").screenshot()
+
+
+async def converse(site: Site) -> Device:
+    """Returns Ann's page, with the group open."""
+    ann, bob, cid, dora = [await site.open(user, device="laptop") for user in ("Ann", "Bob", "Cid", "Dora")]
+    for device, texts in (
+        (dora, ["Thanks for the book!"]),
+        (cid, ["Are you driving?", "I can bring snacks"]),
+    ):
+        await device.start_chat("Ann")
+        await device.queue(texts)
+        await device.has_sent_all()
+    await dora.page.goto("about:blank")
+    await ann.select("Dora")
+    await ann.start_chat("Bob")
+    await ann.say("See you on Saturday")
+    await ann.create_group(GROUP, "Bob, Cid")
+    await asyncio.gather(bob.select(GROUP), cid.select(GROUP))
+    await bob.attach("view.png", "image/png", await draw_photo(site))
+    await expect(ann.page.get_by_alt_text("Photo from Bob")).to_have_js_property("complete", value=True)
+    await ann.say("What a view! Where do we meet?")
+    await ann.has_sent_all()
+    await cid.press("Share your location")
+    await cid.record("Record a voice note")
+    await expect(ann.page.get_by_label("Voice note from Cid")).to_have_js_property("readyState", 4)
+    await ann.say("Perfect, 8:00 at the station")
+    await ann.has_receipt("Perfect, 8:00 at the station", "Read by Bob and Cid")
+    await bob.page.get_by_label("Message", exact=True).fill("Great")
+    await expect(ann.subtitle).to_have_text("Bob is typing…")
+    return ann
+
+
+async def main() -> None:
+    with TemporaryDirectory() as name:
+        async with secured_cluster(Path(name, "cluster")) as cluster, AsyncExitStack() as stack:
+            site = Site(cluster, Path(name), stack)
+            site.start_on_two_origins()
+            await site.start_browser(viewport={"width": 960, "height": 680}, locale="en-GB")
+            ann = await converse(site)
+            await ann.page.mouse.move(0, 0)
+            await ann.page.screenshot(path=PICTURE)
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
