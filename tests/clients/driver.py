@@ -26,11 +26,12 @@ What goes on for a while has an `event` each time before, until it fails or is s
 | `register` | `user_id`, `device_id` | | |
 | `revoke` | `user_id` | | |
 | `send` | `sender_id`, `user_id`, `message_id`, `text` | `revision`, `duplicate` | |
-| `receive` | `user_id`, `device_id` | | each message: `seq`, `message_id`, `text` |
+| `receive` | `user_id`, `device_id` | | each message: `seq`, `message_id`, `text`; of an edit, `edited` |
 | `ack` | `of` (the `id` of a `receive`), `seq` | when it is confirmed | |
 | `watch` | `prefix`, `start_revision` | | each revision: `revision`, `keys`, in order |
 | `hold` | `ttl_s` | when the lease is revoked | once: `lease_id` |
 | `lock` | `name`, `ttl_s` | when it is unlocked | once it is locked: `fencing_token` |
+| `converse` | see `conversation` | see `conversation` | |
 | `stop` | `of` | when that has ended | |
 | `load` | `callers`, `seconds`, `plain` | `puts`, so many were answered | |
 

@@ -7,12 +7,23 @@ import json
 import sys
 import time
 from collections.abc import Callable
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 
 import grpc.aio
 
-from kvraft.client import Client, KeyRange, KvraftError, ReceivedMessage, TlsFiles
+from kvraft.client import (
+    Client,
+    DeviceListStaleError,
+    KeyRange,
+    KvraftError,
+    MessageEdited,
+    OutgoingMessage,
+    ReceivedMessage,
+    Retention,
+    TlsFiles,
+)
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
 
 Tell = Callable[[dict[str, Any]], None]
@@ -111,7 +122,10 @@ class PythonDriver:
         received = self._received[number] = {}
         async for message in self._client.messages.receive(user_id, device_id):
             received[message.seq] = message
-            tell({"seq": message.seq, "message_id": message.message.message_id, "text": message.text})
+            edited = {"edited": message.event.message_id} if isinstance(message.event, MessageEdited) else {}
+            tell(
+                {"seq": message.seq, "message_id": message.message.message_id, "text": message.text} | edited
+            )
 
     async def ack(self, of: int, seq: int) -> None:
         await self._received[of].pop(seq).ack()
@@ -130,6 +144,31 @@ class PythonDriver:
         async with self._client.lock(name, ttl_s=ttl_s) as lock:
             tell({"fencing_token": lock.fencing_token})
             await lock.lost.wait()
+
+    async def converse(self, sender_id: str, user_id: str, device_id: str, **given: str) -> dict[str, Any]:
+        client, message_id = self._client, given["message_id"]
+        updated = await client.settings.update(user_id, history_retention=Retention(max_messages=7))
+        said: dict[str, Any] = {"max_messages": updated.settings.history_retention.max_messages}
+        await client.push.set_token(user_id, device_id, given["token"])
+        began_s = time.monotonic()
+        await client.push.lease(wait_s=0.3)
+        said["waited_ms"] = (time.monotonic() - began_s) * 1000
+        async with aclosing(client.sessions.watch_presence(sender_id, [user_id]).batches()) as batches:
+            said["watched"] = (await anext(batches)).events[0].user_id
+        stale = [OutgoingMessage(sender_id=sender_id, to=user_id, device_payloads={(user_id, "lost"): b""})]
+        said["extra_devices"] = [
+            json.dumps([{"user_id": user, "device_id": device} for user, device in error.extra])
+            for error in await client.messages.send_many(stale) + await client.messages.send_in_order(stale)
+            if isinstance(error, DeviceListStaleError)
+        ]
+        media = await client.media.upload(sender_id, given["value"].encode())
+        await client.messages.send(
+            sender_id, to=user_id, message_id=message_id, media=media, keep_history=True
+        )
+        said["file"] = (await client.media.read(media, viewer_id=user_id)).decode()
+        await client.messages.edit(sender_id, message_id, to=user_id, text=given["text"])
+        said["history"] = (await client.history.messages(user_id, peer=sender_id)).entries[0].message.text
+        return said | {"token": (await client.push.lease()).entries[0].token}
 
     async def load(self, callers: int, seconds: float, plain: bool) -> dict[str, Any]:
         end_s = time.monotonic() + seconds

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.testing import LocalCluster
-from tests.clients import receivers, scripts, stream_ends
+from tests.clients import conversation, receivers, scripts, stream_ends
 from tests.clients.driver import Driver
 from tests.clients.languages import LANGUAGES, Language
 from tests.clients.secured import secured_cluster
@@ -74,6 +74,10 @@ def test_what_was_told_to_be_not_applied_is_not(language: Language, cluster: Loc
 
 def test_a_library_has_its_rights_and_no_more(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.has_its_rights_and_no_more, cluster)
+
+
+def test_a_library_has_the_features_of_a_messenger(language: Language, cluster: LocalCluster) -> None:
+    play(language, conversation.converses, cluster)
 
 
 @pytest.mark.parametrize("route", receivers.ROUTES)

@@ -38,7 +38,7 @@ func (c *call) end(err *Error) {
 func newCall(request, reply any) *call {
 	message, isMessage := request.(proto.Message)
 	answer, isAnswer := reply.(proto.Message)
-	if !isMessage || !isAnswer || isNumbered(request) || isEphemeral(request) {
+	if !isMessage || !isAnswer || isNumbered(request) || isEphemeral(request) || isLongPoll(request) {
 		return nil
 	}
 	found := &call{reply: answer, done: make(chan struct{})}
@@ -60,6 +60,12 @@ func newCall(request, reply any) *call {
 	}
 	found.command = encoded
 	return found
+}
+
+// isLongPoll reports whether the request waits for push entries. A pipeline would ignore the wait.
+func isLongPoll(request any) bool {
+	lease, ok := request.(*kvraftv1.LeasePushEntriesRequest)
+	return ok && lease.GetWait() != nil
 }
 
 // places says of each request that can travel in a WriteCommand in which field it does, the innermost first.

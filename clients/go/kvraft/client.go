@@ -52,11 +52,15 @@ type Client struct {
 	Cluster  kvraftv1.ClusterServiceClient
 	Contacts kvraftv1.ContactServiceClient
 	Groups   kvraftv1.GroupServiceClient
+	History  kvraftv1.HistoryServiceClient
 	KV       kvraftv1.KvServiceClient
 	Leases   kvraftv1.LeaseServiceClient
+	Media    kvraftv1.MediaServiceClient
 	Messages kvraftv1.MessageServiceClient
 	Prekeys  kvraftv1.PrekeyServiceClient
+	Push     kvraftv1.PushServiceClient
 	Sessions kvraftv1.SessionServiceClient
+	Settings kvraftv1.SettingsServiceClient
 
 	nodes    *nodes
 	pipeline *pipeline
@@ -85,11 +89,15 @@ func New(config Config) (*Client, error) {
 	c.Cluster = kvraftv1.NewClusterServiceClient(c)
 	c.Contacts = kvraftv1.NewContactServiceClient(c)
 	c.Groups = kvraftv1.NewGroupServiceClient(c)
+	c.History = kvraftv1.NewHistoryServiceClient(c)
 	c.KV = kvraftv1.NewKvServiceClient(c)
 	c.Leases = kvraftv1.NewLeaseServiceClient(c)
+	c.Media = kvraftv1.NewMediaServiceClient(c)
 	c.Messages = kvraftv1.NewMessageServiceClient(c)
 	c.Prekeys = kvraftv1.NewPrekeyServiceClient(c)
+	c.Push = kvraftv1.NewPushServiceClient(c)
 	c.Sessions = kvraftv1.NewSessionServiceClient(c)
+	c.Settings = kvraftv1.NewSettingsServiceClient(c)
 	return c, nil
 }
 

@@ -45,6 +45,8 @@ type Error struct {
 	Message string
 	// RetryAfter is the server's suggested delay before a retry, or 0 if there is none.
 	RetryAfter time.Duration
+	// Metadata holds the server's details, such as "missing_devices" and "extra_devices" with DeviceListStale.
+	Metadata map[string]string
 
 	cause    error
 	isUnread bool // the node refused a stream before reading any of it
@@ -77,7 +79,7 @@ func failed(err error, address string, sent bool) *Error {
 		switch detail := detail.(type) {
 		case *errdetails.ErrorInfo:
 			if detail.Domain == "kvraft" {
-				found.Reason = Reason(detail.Reason)
+				found.Reason, found.Metadata = Reason(detail.Reason), detail.Metadata
 				found.MaybeApplied = detail.Metadata["applied"] != "no"
 				_, found.isUnread = detail.Metadata["unread"]
 			}
@@ -114,6 +116,7 @@ func told(code int32, reason, message string, maybeApplied bool) *Error {
 func ofBatch(e *kvraftv1.PipelineError) *Error {
 	found := told(e.Code, e.Reason, e.Message, e.MaybeApplied)
 	found.RetryAfter = time.Duration(e.RetryAfterMs) * time.Millisecond
+	found.Metadata = e.Metadata
 	return found
 }
 

@@ -10,11 +10,15 @@ import { AuthService } from "./gen/kvraft/v1/auth_pb.js";
 import { ClusterService } from "./gen/kvraft/v1/cluster_pb.js";
 import { ContactService } from "./gen/kvraft/v1/contact_pb.js";
 import { GroupService } from "./gen/kvraft/v1/group_pb.js";
+import { HistoryService } from "./gen/kvraft/v1/history_pb.js";
 import { KvService } from "./gen/kvraft/v1/kv_pb.js";
 import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
+import { MediaService } from "./gen/kvraft/v1/media_pb.js";
 import { MessageService } from "./gen/kvraft/v1/message_pb.js";
 import { PrekeyService } from "./gen/kvraft/v1/prekey_pb.js";
+import { PushService } from "./gen/kvraft/v1/push_pb.js";
 import { SessionService } from "./gen/kvraft/v1/session_pb.js";
+import { SettingsService } from "./gen/kvraft/v1/settings_pb.js";
 import type { Device } from "./inbox.js";
 import { Inboxes } from "./inboxes.js";
 import { invoke, type Limits, withOwnKey } from "./invoke.js";
@@ -72,11 +76,15 @@ export class Client {
   readonly cluster: Stub<typeof ClusterService> = createClient(ClusterService, this.#transport);
   readonly contacts: Stub<typeof ContactService> = createClient(ContactService, this.#transport);
   readonly groups: Stub<typeof GroupService> = createClient(GroupService, this.#transport);
+  readonly history: Stub<typeof HistoryService> = createClient(HistoryService, this.#transport);
   readonly kv: Stub<typeof KvService> = createClient(KvService, this.#transport);
   readonly leases: Stub<typeof LeaseService> = createClient(LeaseService, this.#transport);
+  readonly media: Stub<typeof MediaService> = createClient(MediaService, this.#transport);
   readonly messages: Stub<typeof MessageService> = createClient(MessageService, this.#transport);
   readonly prekeys: Stub<typeof PrekeyService> = createClient(PrekeyService, this.#transport);
+  readonly push: Stub<typeof PushService> = createClient(PushService, this.#transport);
   readonly sessions: Stub<typeof SessionService> = createClient(SessionService, this.#transport);
+  readonly settings: Stub<typeof SettingsService> = createClient(SettingsService, this.#transport);
 
   /** It connects with the first call. Throws TypeError if this can be no client. */
   constructor({ endpoints: given, timeoutMs = 5_000, ...access }: Config) {

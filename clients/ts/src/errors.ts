@@ -29,6 +29,8 @@ export class KvraftError extends Error {
   readonly code: Code;
   /** The server's suggested delay before a retry, in milliseconds, or 0 if there is none. */
   readonly retryAfterMs: number;
+  /** The server's details, such as `missing_devices` and `extra_devices` with `DEVICE_LIST_STALE`. */
+  readonly metadata: Readonly<Record<string, string>>;
   /** The description of the failure, without the reason and outcome. */
   readonly rawMessage: string;
 
@@ -36,7 +38,7 @@ export class KvraftError extends Error {
   constructor(
     reason: Reason,
     rawMessage: string,
-    { code = Code.Aborted, maybeApplied = false, retryAfterMs = 0, cause = undefined as unknown } = {},
+    { code = Code.Aborted, maybeApplied = false, retryAfterMs = 0, metadata = {}, cause = undefined as unknown } = {},
   ) {
     const outcome = maybeApplied ? "the write may have been applied or may still be" : "nothing was applied";
     // Nodes say so by themselves.
@@ -46,6 +48,7 @@ export class KvraftError extends Error {
     this.code = code;
     this.maybeApplied = maybeApplied;
     this.retryAfterMs = retryAfterMs;
+    this.metadata = metadata;
   }
 
   /** @internal The same failure where more, or less, is known of the outcome. */
@@ -77,6 +80,7 @@ export function failed(error: unknown, address: string): KvraftError {
     return new KvraftError(info.reason as Reason, message, {
       code,
       retryAfterMs,
+      metadata: info.metadata,
       maybeApplied: info.metadata.applied !== "no",
     });
   }
@@ -96,11 +100,12 @@ export function isUnread(error: unknown): boolean {
 
 /** Returns the error that a stream tells of one of the things it carries. */
 export function told(
-  said: { code: number; reason: string; message: string },
+  said: { code: number; reason: string; message: string; metadata?: Record<string, string> },
   maybeApplied = false,
   retryAfterMs = 0,
 ): KvraftError {
-  return new KvraftError(said.reason as Reason, said.message, { code: said.code, maybeApplied, retryAfterMs });
+  const { code, metadata = {} } = said;
+  return new KvraftError(said.reason as Reason, said.message, { code, maybeApplied, retryAfterMs, metadata });
 }
 
 export function ofBatch(said: PipelineError): KvraftError {

@@ -8,6 +8,8 @@ import { Client, KvraftError } from "kvraft";
 import { KvService } from "kvraft/v1/kv";
 import { ContentType } from "kvraft/v1/message";
 
+import { converse } from "./converse.js";
+
 /** @import { ReceivedMessage } from "kvraft" */
 /** @typedef {Record<string, any>} Fields */
 /** @typedef {{ signal: AbortSignal, tell: (event: Fields) => void, received: Map<number, ReceivedMessage> }} Context */
@@ -63,7 +65,9 @@ const commands = {
   async receive({ user_id, device_id }, { signal, tell, received }) {
     for await (const message of client.receive({ userId: user_id, deviceId: device_id }, { signal })) {
       received.set(Number(message.seq), message);
-      tell({ seq: message.seq, message_id: message.message.messageId, text: message.text });
+      const event = message.message.event?.event;
+      const edited = event?.case === "edited" ? event.value.messageId : undefined;
+      tell({ seq: message.seq, message_id: message.message.messageId, text: message.text, edited });
     }
   },
   async ack({ of, seq }) {
@@ -87,6 +91,7 @@ const commands = {
     await aborted(signal, lock.lease.lost);
     await lock.release();
   },
+  converse: (fields) => converse(client, fields),
   async load({ callers, seconds, plain }) {
     const end = performance.now() + seconds * 1000;
     const kv = plain ? createClient(KvService, createGrpcTransport({ baseUrl: `http://${endpoint}` })) : client.kv;

@@ -148,7 +148,11 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 			me.received[message.Seq] = message
 			me.mu.Unlock()
 			text := string(message.Message.Payload)
-			tell(object{"seq": message.Seq, "message_id": message.Message.MessageId, "text": text})
+			said := object{"seq": message.Seq, "message_id": message.Message.MessageId, "text": text}
+			if edited := message.Message.GetEvent().GetEdited(); edited != nil {
+				said["edited"] = edited.MessageId
+			}
+			tell(said)
 		}
 	case "ack":
 		receiving := find(r.Of)
@@ -188,6 +192,8 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 		stopped := find(r.Of)
 		stopped.stop()
 		<-stopped.ended
+	case "converse":
+		return r.converse(ctx)
 	case "load":
 		return r.load(ctx)
 	}

@@ -7,6 +7,7 @@ import com.google.protobuf.Message;
 import dev.kvraft.v1.Consistency;
 import dev.kvraft.v1.GetRequest;
 import dev.kvraft.v1.GetResponse;
+import dev.kvraft.v1.LeasePushEntriesRequest;
 import dev.kvraft.v1.ReadResult;
 import dev.kvraft.v1.ResponseHeader;
 import dev.kvraft.v1.UserDataCommand;
@@ -60,6 +61,9 @@ final class Call {
     static Call of(MethodDescriptor<?, ?> method, Message request, Nodes nodes) {
         if (Attempts.isNumbered(request) || Attempts.isEphemeral(request)) {
             return null;
+        }
+        if (request instanceof LeasePushEntriesRequest lease && lease.hasWait()) {
+            return null; // a pipeline would ignore the wait
         }
         if (request instanceof GetRequest get && get.getMinRevision() == 0) {
             return new Call(null, get.getKey(), get.getConsistency(), GetResponse.getDefaultInstance(), nodes);

@@ -137,6 +137,11 @@ public final class Client implements AutoCloseable {
         return new GroupService(this);
     }
 
+    /** Returns the service for conversation history, read markers and unread counts. */
+    public HistoryService history() {
+        return new HistoryService(this);
+    }
+
     /** Returns the key-value service. */
     public KvService kv() {
         return new KvService(this);
@@ -145,6 +150,11 @@ public final class Client implements AutoCloseable {
     /** Returns the lease service. For automatic renewal, use {@link #hold}. */
     public LeaseService leases() {
         return new LeaseService(this);
+    }
+
+    /** Returns the service for media metadata. For uploads and downloads, use a stub on {@link #channel}. */
+    public MediaService media() {
+        return new MediaService(this);
     }
 
     /** Returns the service for messages and queues. For streaming delivery, use {@link #receive}. */
@@ -157,9 +167,19 @@ public final class Client implements AutoCloseable {
         return new PrekeyService(this);
     }
 
+    /** Returns the service for push tokens and the push feed. */
+    public PushService push() {
+        return new PushService(this);
+    }
+
     /** Returns the service for devices and sessions. */
     public SessionService sessions() {
         return new SessionService(this);
+    }
+
+    /** Returns the service for per-user settings. */
+    public SettingsService settings() {
+        return new SettingsService(this);
     }
 
     /** Performs a unary RPC. On error, the future fails with {@link KvraftException}. */

@@ -8,7 +8,9 @@ import dev.kvraft.v1.PipelineError;
 import io.grpc.Status;
 import io.grpc.protobuf.StatusProto;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletionException;
 
 /** A failed call. A future's {@code join} and {@code get} throw a wrapper with this exception as its cause. */
@@ -19,20 +21,27 @@ public final class KvraftException extends RuntimeException {
     private final Status.Code code;
     private final boolean maybeApplied;
     private final Duration retryAfter;
+    private final HashMap<String, String> metadata;
     /** Whether the node refused a stream before reading any of it. */
     boolean isUnread;
 
     KvraftException(String reason, Status.Code code, String message, boolean maybeApplied) {
-        this(reason, code, message, maybeApplied, Duration.ZERO);
+        this(reason, code, message, maybeApplied, Duration.ZERO, Map.of());
     }
 
     private KvraftException(
-            String reason, Status.Code code, String message, boolean maybeApplied, Duration retryAfter) {
+            String reason,
+            Status.Code code,
+            String message,
+            boolean maybeApplied,
+            Duration retryAfter,
+            Map<String, String> metadata) {
         super(message);
         this.reason = reason;
         this.code = code;
         this.maybeApplied = maybeApplied;
         this.retryAfter = retryAfter;
+        this.metadata = new HashMap<>(metadata);
     }
 
     /** Returns a {@link Reason} constant, or a reason added by a newer server. */
@@ -58,6 +67,14 @@ public final class KvraftException extends RuntimeException {
         return retryAfter;
     }
 
+    /**
+     * Returns the server's details, such as {@code missing_devices} and {@code extra_devices} with
+     * {@link Reason#DEVICE_LIST_STALE}.
+     */
+    public Map<String, String> metadata() {
+        return Map.copyOf(metadata);
+    }
+
     /** Returns the description, reason and outcome. */
     @Override
     public String getMessage() {
@@ -71,7 +88,9 @@ public final class KvraftException extends RuntimeException {
     }
 
     KvraftException withMaybeApplied(boolean isSo) {
-        return isSo == maybeApplied ? this : new KvraftException(reason, code, super.getMessage(), isSo, retryAfter);
+        return isSo == maybeApplied
+                ? this
+                : new KvraftException(reason, code, super.getMessage(), isSo, retryAfter, metadata);
     }
 
     /** Returns the error of a call at a node. Without a word of the node it is unknown what became of what was sent. */
@@ -96,7 +115,8 @@ public final class KvraftException extends RuntimeException {
         }
         if (info != null) {
             boolean maybeApplied = !"no".equals(info.getMetadataMap().get("applied"));
-            var found = new KvraftException(info.getReason(), status.getCode(), text, maybeApplied, retryAfter);
+            var found = new KvraftException(
+                    info.getReason(), status.getCode(), text, maybeApplied, retryAfter, info.getMetadataMap());
             found.isUnread = info.containsMetadata("unread");
             return found;
         }
@@ -118,7 +138,13 @@ public final class KvraftException extends RuntimeException {
     static KvraftException of(PipelineError error) {
         Status.Code code = Status.fromCodeValue(error.getCode()).getCode();
         Duration retryAfter = Duration.ofMillis(error.getRetryAfterMs());
-        return new KvraftException(error.getReason(), code, error.getMessage(), error.getMaybeApplied(), retryAfter);
+        return new KvraftException(
+                error.getReason(),
+                code,
+                error.getMessage(),
+                error.getMaybeApplied(),
+                retryAfter,
+                error.getMetadataMap());
     }
 
     /** Returns the error of a call whose time is up. {@code last} is what went wrong before, or null. */

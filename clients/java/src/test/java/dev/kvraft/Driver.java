@@ -17,6 +17,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CancellationException;
@@ -34,7 +35,7 @@ public final class Driver {
     private static final Duration WARMUP = Duration.ofSeconds(20);
 
     /** A line. What it does not say is null or 0. */
-    private record Request(
+    record Request(
             long id,
             @SerializedName("do") String what,
             String endpoints,
@@ -118,6 +119,7 @@ public final class Driver {
             case "watch" -> watch(request);
             case "hold" -> keep(request, client.hold(seconds(request.ttlS)), lease -> Map.of("lease_id", lease.id()));
             case "lock" -> lock(request);
+            case "converse" -> CompletableFuture.supplyAsync(() -> new Conversation(client, request).run());
             case "load" -> load(request);
             case "stop" -> CompletableFuture.runAsync(stops.getOrDefault(request.of, () -> {}));
             default -> throw new IllegalArgumentException(request.what);
@@ -201,7 +203,12 @@ public final class Driver {
         return follow(request, client.receive(new Device(request.userId, request.deviceId)), message -> {
             messages.put(message.seq(), message);
             String id = message.message().getMessageId();
-            say(request, "event", Map.of("seq", message.seq(), "message_id", id, "text", message.text()));
+            var said =
+                    new HashMap<String, Object>(Map.of("seq", message.seq(), "message_id", id, "text", message.text()));
+            if (message.message().getEvent().hasEdited()) {
+                said.put("edited", message.message().getEvent().getEdited().getMessageId());
+            }
+            say(request, "event", said);
         });
     }
 
