@@ -12,13 +12,15 @@ from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.users.session_results import Presence
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.following import ELECTION_S_MAX, SILENCE_S_MAX
+from kvraft.client.wire.following import ELECTION_S_MAX
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import session_pb2
 
 _WATCH = Method("/kvraft.v1.SessionService/WatchPresence", session_pb2.WatchPresenceResponse.FromString)
 _TRY_ANOTHER_NODE = frozenset({"OVERLOADED", "SLOW_CONSUMER"})
+_SILENCE_S_MAX = 15.0
+"""An idle stream receives an empty response every 10 s."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +80,7 @@ class PresenceWatch:
                 ):
                     has_begun = True
                     # A node without a leader may be partitioned, so its state may be stale.
-                    patience_s = SILENCE_S_MAX if response.header.leader_id else ELECTION_S_MAX
+                    patience_s = _SILENCE_S_MAX if response.header.leader_id else ELECTION_S_MAX
                     yield response
             except grpc.aio.AioRpcError as status:
                 error = error_of_attempt(status, _WATCH, endpoint.address)
