@@ -114,7 +114,7 @@ test: install tools ## Run all tests except those marked nightly or toolchain
 	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal $(NODES:%=--ignore=%)
 	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(NODES)
 
-FALLBACK_TESTS := $(addprefix tests/cluster/test_,auth.py contract.py descriptors.py forged_peers.py limits.py tls.py)
+FALLBACK_TESTS := $(addprefix tests/cluster/test_,auth.py contract.py descriptors.py forged_peers.py limits.py media.py tls.py)
 
 .PHONY: test-fallback
 test-fallback: install ## Run the contract, limit and security tests on nodes as they run without a C compiler
@@ -148,9 +148,9 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 	$(VENV)/oldest/bin/python -m pytest -m 'not nightly' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
 .PHONY: clients
-clients: install ## Test the client libraries, examples and etcd clients for each installed language
+clients: install ## Test the client libraries, examples and etcd clients for each installed language, and the S3 media store
 	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope tests/clients \
-		tests/cluster/test_etcd.py tests/cluster/test_load_generator.py tests/interop
+		tests/cluster/test_etcd.py tests/cluster/test_load_generator.py tests/cluster/test_media.py tests/interop
 
 SEEDS ?= 1..300
 

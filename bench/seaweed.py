@@ -45,7 +45,7 @@ class Seaweed:
             endpoint=self.endpoint,
             access_key_id=_KEY_ID,
             secret_access_key=_SECRET,
-            client_options={"allow_http": True},
+            client_options={"allow_http": True, "timeout": "60s"},
             retry_config={"max_retries": 0},
         )
 
@@ -79,6 +79,7 @@ def seaweed(directory: Path) -> Iterator[Seaweed]:
             if process.poll() is not None or time.monotonic() > deadline:
                 raise RuntimeError(f"seaweedfs did not start:\n{log.read_text(errors='replace')[-2000:]}")
             time.sleep(0.1)
+        server.client("probe").put("warm", bytes(1 << 20))  # the first volume takes about 15 s
         yield server
     finally:
         process.kill()

@@ -104,6 +104,14 @@ groups:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of requests fail with server-side errors."
           runbook: docs/operating/monitoring.md#kvraftcallsfail
 
+      - alert: KvraftMediaStoreFails
+        expr: increase(kvraft_media_store_errors_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} cannot use the media store."
+          runbook: docs/operating/monitoring.md#kvraftmediastorefails
+
       - alert: KvraftBackupOld
         expr: >-
           time() - max by (job) (kvraft_backup_timestamp_seconds)

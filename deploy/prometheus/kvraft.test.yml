@@ -27,6 +27,7 @@ tests:
       - {series: 'kvraft_backup_interval_seconds{job="chat", instance="a"}', values: 3600x1500}
     alert_rule_test:
       - {eval_time: 300m, alertname: KvraftBackupOld}
+      - {eval_time: 30m, alertname: KvraftMediaStoreFails}
       - {eval_time: 10m, alertname: KvraftNoLeader}
       - {eval_time: 10m, alertname: KvraftMajorityAtRisk}
       - {eval_time: 25m, alertname: KvraftMemberDown}
@@ -201,6 +202,20 @@ tests:
             exp_annotations:
               summary: "chat: nodes have run different versions for over a day."
               runbook: docs/operating/monitoring.md#kvraftversionsmixed
+
+  - name: the media store fails on one node, and failed once on another
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_media_store_errors_total{job="chat", instance="a"}', values: 0+12x30}
+      - {series: 'kvraft_media_store_errors_total{job="chat", instance="b"}', values: 0x10 1x20}
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: KvraftMediaStoreFails
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat, instance: a}
+            exp_annotations:
+              summary: "chat: a cannot use the media store."
+              runbook: docs/operating/monitoring.md#kvraftmediastorefails
 
   - name: backups are not made any more
     interval: 1m

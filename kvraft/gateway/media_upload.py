@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import secrets
 
 import grpc.aio
@@ -90,7 +91,9 @@ def _describe(first: media_pb2.UploadMediaRequest, request: Request) -> None:
     first.ClearField("data")
     first.sha256 = media_headers.sha256_of(first.sha256, headers)
     first.mime_type = first.mime_type or headers.get("content-type", "")
-    first.media_id = first.media_id or secrets.token_hex(16)  # the same in every attempt
+    if not first.media_id:  # every attempt must have the same one
+        key = headers.get("idempotency-key", "").strip('"').encode() or secrets.token_bytes()
+        first.media_id = hashlib.sha256(key).hexdigest()[:32]
 
 
 async def _offer(call: Call, first: media_pb2.UploadMediaRequest) -> bool:

@@ -59,7 +59,7 @@ class Site:
         assert self.admin.findings() == []
 
 
-@pytest.fixture(scope="module", params=["directory", "s3"])
+@pytest.fixture(scope="module", params=["directory", pytest.param("s3", marks=pytest.mark.toolchain)])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """The directory is served by 3 nodes on the default transport, and S3 by 1 node on grpcio."""
     directory = tmp_path_factory.mktemp("media")
@@ -181,6 +181,9 @@ def test_the_quota_counts_unfinished_uploads_and_a_retry_only_once(site: Site) -
             assert not di.upload("di", DATA, media_id="retried").duplicate
         assert reason_of(replaced.exception()) == "MEDIA_UPLOAD_ABORTED"
         assert post(site.gateway, "di", DATA, "mediaId=retried").json["duplicate"]
+        keyed = [post(site.gateway, "di", b"x", Idempotency_Key="k" * 16).json for _ in range(2)]
+        assert [each["duplicate"] for each in keyed] == [False, True]
+        assert di.delete("di", keyed[0]["media"]["mediaId"])
         assert (di.listed("di").used_bytes, di.download("di", "retried")) == (2 * len(DATA), DATA)
     erased = site.admin.admin.EraseUser(admin_pb2.EraseUserRequest(user_id="di"), **site.admin.options)
     until(lambda: not site.admin.has_garbage(erased.erasure_id), "the erasure is complete")

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import SyncClient
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, until
@@ -19,6 +20,14 @@ from tests.cluster.media_site import MIB, content, files_in, first_request, post
 pytestmark = pytest.mark.slow
 
 DATA = content(5 * MIB)
+
+
+def metric(address: str, name: str) -> float:
+    with closing(http.client.HTTPConnection(address, timeout=PATIENCE_S)) as connection:
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+    (value,) = (float(line.split()[1]) for line in lines if line.startswith(f"kvraft_media_{name} "))
+    return value
 
 
 def register(endpoints: str) -> None:
@@ -46,6 +55,7 @@ def test_a_leader_killed_during_an_upload_leaves_nothing(tmp_path: Path) -> None
             assert survivor.findings() == []
 
 
+@pytest.mark.nightly
 def test_a_stalled_upload_is_aborted(tmp_path: Path) -> None:
     with LocalCluster(1, flags=[f"--media-store={tmp_path}", "--media-upload-timeout-ms=500"]) as cluster:
         register(cluster.endpoints)
@@ -78,6 +88,7 @@ def test_transfers_survive_the_failure_of_other_nodes(tmp_path: Path) -> None:
             assert received + response.read() == large
 
 
+@pytest.mark.nightly
 def test_private_directories_are_reported(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path)
@@ -106,7 +117,9 @@ async def at_level_2(cluster: Cluster) -> None:
 
 def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        ops = f"127.0.0.1:{free_ports(1)[0]}"
+        cluster = Cluster(tmp_path, nodes=1, flags=[f"--ops-address={ops}"])
+        async with cluster, cluster.client() as client:
             await client.sessions.register_device("ann", "phone")
             await at_level_2(cluster)
             store, path = cluster.data_directory(1) / "media", "/v1/users/ann/media/f/content"
@@ -122,6 +135,14 @@ def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None
                 first.unlink()
                 lost = gateway.ask("GET", path)
                 assert (lost.status, lost.json["reason"]) == (410, "MEDIA_LOST")
+
+                counted = (
+                    "files",
+                    "bytes",
+                    'transferred_bytes_total{direction="upload"}',
+                    "store_errors_total",
+                )
+                assert [metric(ops, each) for each in counted] == [1, len(DATA), len(DATA), 4]
 
                 shutil.rmtree(store)
                 assert refusal(stub.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"

@@ -12,6 +12,7 @@ networkPolicy:
   monitoring: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 monitoring: {serviceMonitor: true, alerts: true, labels: {release: prometheus}}
 backups: {claimName: backups, keySecret: backup-key}
+media: {bucket: "s3://chat-media/files", credentialsSecret: media-key}
 gateway: {replicas: 2, origins: ["https://chat.example.org"]}
 nodeSelector: {disk: ssd}
 tolerations: [{key: dedicated, operator: Equal, value: kvraft, effect: NoSchedule}]

@@ -74,6 +74,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
+    media_store = "s3://chat-media/files"
     ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
@@ -98,6 +99,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
+    media_store = "s3://chat-media/files"
     ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
@@ -122,6 +124,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
+    media_store = "s3://chat-media/files"
     ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
@@ -146,6 +149,7 @@ stringData:
     data_dir = "/data"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
+    media_store = "s3://chat-media/files"
     ops_address = "[::]:9601"
     peer_address = "0.0.0.0:7002"
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
@@ -296,7 +300,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
       annotations:
         # A configuration change triggers a rolling restart.
-        kvraft/config: "e7f50469374a28af"
+        kvraft/config: "5486ea3b1ea9a5b3"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -352,6 +356,7 @@ spec:
             - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
             # Lets `kubectl exec chat-1 -- kvctl status` work without a certificate or token.
             - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
+          envFrom: [{secretRef: {name: "media-key"}}]
           ports:
             - {name: clients, containerPort: 7001}
             - {name: peers, containerPort: 7002}
@@ -580,6 +585,14 @@ spec:
       for: 5m
       labels:
         severity: critical
+    - alert: KvraftMediaStoreFails
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftmediastorefails
+        summary: '{{ $labels.job }}: {{ $labels.instance }} cannot use the media store.'
+      expr: increase(kvraft_media_store_errors_total[5m]) > 0
+      for: 10m
+      labels:
+        severity: warning
     - alert: KvraftBackupOld
       annotations:
         runbook: docs/operating/monitoring.md#kvraftbackupold

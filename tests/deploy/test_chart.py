@@ -57,6 +57,7 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
             "pod 4 joins an existing cluster: set invitations.4 to what `kvctl member add chat-4.chat",
         ),
         ("tls.enabled=true", "tls needs two issuers"),
+        ("media.bucket=s3://chat,media.claimName=media", "set media.bucket or media.claimName, not both"),
         ("config.state_quota_bytes=10Gi", "config.state_quota_bytes must be a number"),
         ("config.node_id=1", "config.node_id is set per pod"),
         ("restore.file=monday.kvraft", "set backups.claimName"),

@@ -50,6 +50,8 @@ NOT_RUN = {
     "kubernetes.md: needs a cluster",
     "deploying.md: needs systemd",
     "languages.md: needs grpcurl",
+    "media.md: needs a browser",
+    "media-store.md: tests/cluster/test_media_faults.py does",
     "monitoring.md: needs a collector",
     "operations.md: every test of a cluster does",
     "operations.md: tests/cluster/test_dev.py does",

@@ -52,6 +52,15 @@ backups:
   # A Secret whose `key` entry encrypts them.
   keySecret: ""
 
+# The store for media files (docs/operating/media-store.md). Without one, a cluster of several nodes refuses uploads.
+media:
+  # s3://BUCKET[/PREFIX]. For a server other than Amazon S3, also set config.media_s3_endpoint.
+  bucket: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  credentialsSecret: ""
+  # Instead of a bucket: a ReadWriteMany claim.
+  claimName: ""
+
 restore:
   # A file on the backup volume. While set, no node runs and a Job restores it into a new volume for pod 1.
   file: ""

@@ -25,6 +25,7 @@ from kvraft.machine.users import media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import SHARDS, MediaStore, StoreError
 from kvraft.node.serving import Serving
+from kvraft.rpc.failures import request_error_of
 
 POLL_S = 0.5
 FOLLOWER_POLLS = 10
@@ -69,6 +70,10 @@ class MediaKeeper:
             self.counts["store_errors"] += 1
             _log.error("media store failed", error=str(error))
             raise RequestError.of(Reason.MEDIA_STORE_UNAVAILABLE) from None
+
+    def is_in_use(self, object_name: bytes) -> bool:
+        """Returns whether an object belongs to a file or reservation, in this node's state."""
+        return self._node.state.get(media_rows.OBJECTS + object_name) is not None
 
     def readable_id(self) -> bytes:
         """Returns the ID under which this node looks for objects. Raises RequestError."""
@@ -118,7 +123,7 @@ class MediaKeeper:
             if names := await self.store.names(store_id, shard):
                 await self._node.fresh()  # each listed upload was reserved before now
             for name in names:
-                if self._node.state.get(media_rows.OBJECTS + name) is None:
+                if not self.is_in_use(name):
                     await self.store.delete(store_id, name)
                     deleted += 1
                 await asyncio.sleep(0)
@@ -136,8 +141,9 @@ class MediaKeeper:
             try:
                 with self.reporting():
                     await self._collect()
-            except RequestError as error:
-                _log.warning("media garbage not collected", reason=error.reason.name)
+            except Exception as error:  # noqa: BLE001 - `request_error_of` logs unexpected errors
+                failure = request_error_of(error, self._node.fail, "media garbage collection")
+                _log.warning("media garbage not collected", reason=failure.reason.name)
                 await asyncio.sleep(RETRY_S)
 
     async def _collect(self) -> None:

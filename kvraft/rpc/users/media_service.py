@@ -30,7 +30,8 @@ from kvraft.rpc.users.media_upload import Upload
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.v1 import media_pb2
 
-CHUNK_BYTES = 256 << 10
+CHUNK_BYTES = 128 << 10
+"""One chunk of each of `DOWNLOADS_MAX` stalled downloads must fit a connection's share (`rpc.calls`)."""
 READ_BYTES = 1 << 20
 """Read from the store at once. It divides the size of a part."""
 DOWNLOADS_MAX, USER_DOWNLOADS_MAX, USER_UPLOADS_MAX = 256, 16, 4
@@ -125,7 +126,7 @@ class MediaServicer(UserService):
                 await asyncio.to_thread(digest.update, data)
             if data is None or (is_whole and offset == end and digest.digest() != row.sha256):
                 await self._node.fresh()
-                if self._node.state.get(media_rows.OBJECTS + row.object_name) is None:
+                if not self.keeper.is_in_use(row.object_name):
                     raise RequestError.of(Reason.MEDIA_NOT_FOUND)  # deleted during the download
                 raise await self.keeper.missing()
             yield data

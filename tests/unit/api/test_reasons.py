@@ -59,6 +59,12 @@ NUMBERS = {
     "IDEMPOTENCY_KEY_REUSED": 67,
     "ANSWER_ERASED": 68,
     "INVALID_ARGUMENT": 90,
+    "MEDIA_NOT_FOUND": 150,
+    "MEDIA_ID_REUSED": 151,
+    "MEDIA_QUOTA_EXCEEDED": 152,
+    "MEDIA_UPLOAD_ABORTED": 153,
+    "MEDIA_REF_MISMATCH": 154,
+    "TOO_MANY_MEDIA_REFERENCES": 155,
 }
 """What stands on the disks of running clusters. New reasons are added; nothing is ever changed."""
 

@@ -35,6 +35,11 @@
 {{- if .Values.backups.keySecret }}
 {{- $_ := set $own "backup_key_file" "/etc/kvraft/backups/key" }}
 {{- end }}
+{{- if and (.Values.media).bucket (.Values.media).claimName }}
+{{- fail "set media.bucket or media.claimName, not both" }}
+{{- else if or (.Values.media).bucket (.Values.media).claimName }}
+{{- $_ := set $own "media_store" (.Values.media.bucket | default "/media") }}
+{{- end }}
 {{- toJson $own }}
 {{- end }}
 

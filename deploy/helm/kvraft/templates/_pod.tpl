@@ -38,6 +38,9 @@ volumeMounts:
   {{- if .Values.backups.claimName }}
   - {name: backups, mountPath: /backups}
   {{- end }}
+  {{- if (.Values.media).claimName }}
+  - {name: media, mountPath: /media}
+  {{- end }}
   {{- if .Values.backups.keySecret }}
   - {name: backup-key, mountPath: /etc/kvraft/backups, readOnly: true}
   {{- end }}
@@ -54,6 +57,9 @@ volumeMounts:
 {{- end }}
 {{- with .Values.backups.claimName }}
 - {name: backups, persistentVolumeClaim: {claimName: {{ . }}}}
+{{- end }}
+{{- with (.Values.media).claimName }}
+- {name: media, persistentVolumeClaim: {claimName: {{ . }}}}
 {{- end }}
 {{- with .Values.backups.keySecret }}
 - {name: backup-key, secret: {secretName: {{ . }}, defaultMode: 0440}}

@@ -19,7 +19,7 @@ spec:
       labels: {{- include "kvraft.labels" . | nindent 8 }}
       annotations:
         # A configuration change triggers a rolling restart.
-        kvraft/config: {{ toJson (list .Values.config .Values.tls .Values.backups) | sha256sum | trunc 16 | quote }}
+        kvraft/config: {{ toJson (list .Values.config .Values.tls .Values.backups .Values.media) | sha256sum | trunc 16 | quote }}
         {{- range $key, $value := .Values.podAnnotations }}
         {{ $key | quote }}: {{ $value | quote }}
         {{- end }}
@@ -60,6 +60,9 @@ spec:
             - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
             # Lets `kubectl exec {{ $name }}-1 -- kvctl status` work without a certificate or token.
             - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
+          {{- with (.Values.media).credentialsSecret }}
+          envFrom: [{secretRef: {name: {{ . | quote }}}}]
+          {{- end }}
           ports:
             - {name: clients, containerPort: 7001}
             - {name: peers, containerPort: 7002}

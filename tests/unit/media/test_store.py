@@ -1,0 +1,72 @@
+"""The object store and its settings, without a server. tests/cluster/test_media.py has one."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from kvraft.config.settings import load_config
+from kvraft.config.values import ConfigError
+from kvraft.local.ports import free_ports
+from kvraft.media.settings import MediaSettings
+from kvraft.media.store import MediaStore, StoreError
+
+STORE_ID, NAME = bytes(16), bytes(range(16))
+NODE = {"node_id": "1", "cluster_name": "c", "data_dir": "/data", "initial_members": "1=[::1]:1,[::1]:2"}
+
+
+def test_a_directory_finds_and_deletes_an_object_that_has_only_a_temporary_file(tmp_path: Path) -> None:
+    with closing(MediaStore(MediaSettings(location=str(tmp_path / "media")))) as store:
+        assert asyncio.run(store.marker(STORE_ID)) is None
+        asyncio.run(store.put(STORE_ID, NAME, 0, b"content"))
+        assert asyncio.run(store.read(STORE_ID, NAME, 1, 3)) == b"ont"
+        assert [asyncio.run(store.read(STORE_ID, NAME, start, 3)) for start in (5, 7)] == [None, None]
+        (part,) = tmp_path.glob("media/*/*/*/0")
+        part.rename(part.with_name("0#1"))
+        assert asyncio.run(store.names(STORE_ID, 0)) == [NAME]
+        for _ in range(2):
+            asyncio.run(store.delete(STORE_ID, NAME))
+        assert not part.parent.exists()
+
+
+def test_a_directory_keeps_its_reserve(tmp_path: Path) -> None:
+    for reserve_bytes, has_room in ((0, True), (1 << 60, False)):
+        with closing(
+            MediaStore(MediaSettings(location=str(tmp_path), disk_reserve_bytes=reserve_bytes))
+        ) as store:
+            assert asyncio.run(store.has_room(1)) is has_room
+
+
+def test_an_unreachable_server_is_an_error_and_not_a_missing_object(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "hidden")
+    settings = MediaSettings(location="s3://bucket", s3_endpoint=f"http://127.0.0.1:{free_ports(1)[0]}")
+    with closing(MediaStore(settings)) as store, pytest.raises(StoreError, match=r"127\.0\.0\.1") as failed:
+        asyncio.run(store.marker(STORE_ID))
+    assert "hidden" not in str(failed.value)
+
+
+def test_a_node_does_not_import_obstore_at_its_start() -> None:
+    code = "import sys, kvraft.server.main; sys.exit('obstore' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("flags", "problem"),
+    [
+        ({"media_store": "gs://bucket"}, "s3://BUCKET"),
+        ({"media_store": "s3://bucket/../other"}, "s3://BUCKET"),
+        ({"media_store": "/media", "media_s3_region": "eu"}, "not an s3:// URL"),
+    ],
+)
+def test_a_wrong_setting_is_refused(flags: dict[str, str], problem: str) -> None:
+    with pytest.raises(ConfigError, match=problem):
+        load_config(file=None, environment={}, flags=NODE | flags)
