@@ -31,6 +31,8 @@ PATH = re.compile(r"/v1/users/[^/]+/media/[^/]+/content")
 """Of the raw path. A ticket can authenticate these requests."""
 STALL_S = 60.0
 """A client that reads nothing for this long is disconnected. A paused player requests a new range later."""
+_SEND_BYTES = 16 << 10
+"""h2corn queues a fixed number of sends for a stalled client, whatever their size."""
 _STORE_S = 12.0
 """Added to the timeout of each chunk, which may wait for a slot and for the object store."""
 _METHODS = media_pb2.DESCRIPTOR.services_by_name["MediaService"].methods_by_name
@@ -72,7 +74,7 @@ async def _chunks(
     caller: Caller, asked: media_pb2.DownloadMediaRequest, sha256: bytes
 ) -> AsyncGenerator[bytes]:
     with caller.waiting() as way:
-        attempts = Attempts(way.node, way.failover.pacing)
+        attempts = Attempts(way.media, way.failover.pacing)
         while asked.length:
             endpoint = await attempts.next()
             sent = media_pb2.DownloadMediaRequest.FromString(asked.SerializeToString())
@@ -124,7 +126,9 @@ class _Body:
             await send(self._start)
             while data is not None:
                 async with asyncio.timeout(STALL_S):
-                    await send({"type": "http.response.body", "body": data, "more_body": True})
+                    for start in range(0, len(data), _SEND_BYTES):
+                        piece = data[start : start + _SEND_BYTES]
+                        await send({"type": "http.response.body", "body": piece, "more_body": True})
                 data = await anext(self._chunks, None)
             await send({"type": "http.response.body", "body": b""})
         except (KvraftError, RequestError) as error:

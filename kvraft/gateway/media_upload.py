@@ -38,7 +38,7 @@ async def upload(caller: Caller, first: media_pb2.UploadMediaRequest, request: R
     """Serves an upload whose path and query are in `first`. Raises KvraftError."""
     _describe(first, request)
     with caller.waiting() as way:
-        attempts = Attempts(way.node, way.failover.pacing)
+        attempts = Attempts(way.media, way.failover.pacing)
         while True:
             endpoint = await attempts.next()
             call, is_accepted = endpoint.relay(_METHOD.path, (), None), False

@@ -15,8 +15,9 @@ from functools import partial
 import grpc
 import grpc.aio
 from starlette.requests import ClientDisconnect
-from starlette.types import Receive, Scope, Send
+from starlette.types import Message, Receive, Scope, Send
 
+from kvraft.api import media_uris
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.api.operations import names_of_rpcs, of_rpc
@@ -28,6 +29,7 @@ from kvraft.client.wire.pacing import Pacing
 from kvraft.gateway import pipeline_policy
 from kvraft.gateway.calls import Shared, timeout_of, token_of
 from kvraft.gateway.grpc_frames import (
+    HEADERS,
     START,
     Headers,
     framed,
@@ -42,6 +44,7 @@ from kvraft.proxy.budget import Upload
 from kvraft.proxy.problems import as_node, stopping
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
+_FOR_MEDIA = {"/kvraft.v1.MediaService/UploadMedia", "/kvraft.v1.MediaService/DownloadMedia"}
 _PIPELINE = "/kvraft.v1.PipelineService/Pipeline"
 _PASSED_ON = {b"traceparent"}
 """Headers that nodes read, beside the token."""
@@ -51,6 +54,7 @@ _NAMES_PEER = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED, grp
 """Codes for which gRPC's own message may contain the address of the node."""
 _DETAILS = "grpc-status-details-bin"
 """What nodes say besides."""
+_ACCEPTED: Message = {**START, "headers": [*HEADERS, tuple(map(str.encode, media_uris.ACCEPTED))]}
 
 Call = grpc.aio.StreamStreamCall[bytes, bytes]
 
@@ -61,14 +65,16 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
     try:
         caller = await shared.backend.caller(token_of(headers), scope[METHOD])
         with caller.waiting() as way, shared.streams.open("grpc") as end:
-            route = way.leader if path in _FOR_LEADER else way.node
+            route = way.leader if path in _FOR_LEADER else way.media if path in _FOR_MEDIA else way.node
             endpoint = await reached(route, way.failover.pacing)
             passed = [
                 (name.decode(), headers[name].decode("latin-1")) for name in _PASSED_ON & headers.keys()
             ]
             relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_of(headers)), receive, send)
             end.add_done_callback(partial(_stop, relay))
-            leaving = None if route is way.node else asyncio.create_task(_leave(way.leader, endpoint, relay))
+            leaving = (
+                asyncio.create_task(_leave(way.leader, endpoint, relay)) if route is way.leader else None
+            )
             try:
                 with Upload(shared.budget, receive) as upload:
                     limit = shared.backend.policy.bytes_max(CLIENT_MESSAGE_BYTES_MAX)
@@ -138,8 +144,8 @@ class _Relay:
         """Passes on both directions until the node has ended the call, or the caller has gone."""
         asking = asyncio.create_task(self._ask(read))
         try:
-            await self._call.initial_metadata()
-            await self._emit(None)
+            is_accepted = media_uris.ACCEPTED in tuple(await self._call.initial_metadata() or ())
+            await self._emit(None, _ACCEPTED if is_accepted else START)
             end = await self._answer()
             asking.cancel()
             if end is not None:
@@ -193,12 +199,14 @@ class _Relay:
         self._unanswered += 1
         await self._call.write(message)
 
-    async def _emit(self, message: bytes | None) -> None:
+    async def _emit(self, message: bytes | None, start: Message = START) -> None:
         """Sends the response headers if they are still due, and a message. Both directions call it."""
         async with self._sending:
             if not self._has_started:
                 self._has_started = True
-                await self._send(START)
+                await self._send(start)
+                if start is _ACCEPTED:  # h2corn holds the headers back until the body begins
+                    await self._send({"type": "http.response.body", "body": b"", "more_body": True})
             if message is not None:
                 await self._send({"type": "http.response.body", "body": framed(message), "more_body": True})
 

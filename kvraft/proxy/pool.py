@@ -24,6 +24,10 @@ from kvraft.tls.files import TlsFiles
 CALLS_PER_CONNECTION = 500
 TOKEN_CHARACTERS_MAX = 15_000
 """Keeps a call's metadata below the nodes' limit of 16 KiB."""
+FIXED_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
+"""By default, fast transfers grow the window to tens of MiB, which every stalled stream then fills."""
+
+Options = tuple[tuple[str, int], ...]
 
 
 def new_client_id() -> str:
@@ -125,19 +129,19 @@ class _SeparateLinks(Links):
 
     __slots__ = ()
 
-    def __init__(self, tls: TlsFiles | None) -> None:
+    def __init__(self, tls: TlsFiles | None, options: Options) -> None:
         super().__init__(tls)
-        self._options = (*self._options, ("grpc.use_local_subchannel_pool", 1))
+        self._options = (*self._options, *options, ("grpc.use_local_subchannel_pool", 1))
 
 
 class Pool:
     """Connections to all nodes."""
 
-    def __init__(self, endpoints: str, tls: TlsFiles | None, timeout_s: float) -> None:
+    def __init__(self, endpoints: str, tls: TlsFiles | None, timeout_s: float, options: Options = ()) -> None:
         """Raises ValueError, TlsError."""
         self.addresses = parse_endpoints(endpoints, encrypted=tls is not None)
         self.timeout_s = timeout_s
-        self._links = _SeparateLinks(tls)
+        self._links = _SeparateLinks(tls, options)
         self._channels: dict[str, NodeChannel] = {}
 
     def channel(self, address: str) -> NodeChannel:

@@ -15,7 +15,7 @@ from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import Leader
 from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.pool import Pool, PooledFailover, headers_for
+from kvraft.proxy.pool import FIXED_WINDOW, Pool, PooledFailover, headers_for
 from kvraft.tls.files import TlsFiles
 
 LEADER_S = 1.0
@@ -38,6 +38,8 @@ class Nodes:
         """For responses that the gateway reads at once."""
         self.streams = Pool(endpoints, tls, timeout_s)
         """For responses that are read at a caller's pace: nodes apply backpressure per connection."""
+        self.media = Pool(endpoints, tls, timeout_s, FIXED_WINDOW)
+        """For the content of files, which must neither fill memory nor delay messages."""
         self.current = PooledFailover(self.calls, headers_for(""))
         """Tracks the node that end users' calls go to."""
         self.leader = _LeaderCache(self.calls)
@@ -57,6 +59,7 @@ class Nodes:
         """Closes all connections."""
         await self.leader.close()
         await self.streams.close()
+        await self.media.close()
         await self.calls.close()
 
 
@@ -142,13 +145,19 @@ class HealthyNode:
 class Way:
     """The routes of one stream."""
 
-    __slots__ = ("headers", "leader", "node", "pool")
+    __slots__ = ("headers", "leader", "media_pool", "node", "pool")
 
     def __init__(self, nodes: Nodes, headers: Headers) -> None:
         self.pool = nodes.streams
+        self.media_pool = nodes.media
         self.headers = headers
         self.leader = nodes.to_leader(headers)
         self.node = KnownNode(nodes.assign(), nodes.streams, headers)
+
+    @property
+    def media(self) -> KnownNode:
+        """The route to the same node for the content of a file."""
+        return KnownNode(self.node.healthy, self.media_pool, self.headers)
 
     @property
     def failover(self) -> Failover:

@@ -40,7 +40,7 @@ from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.redaction import redact, visible_error
 from kvraft.storage.errors import StorageError
-from kvraft.v1 import kv_pb2, message_pb2, operation_pb2, pipeline_pb2
+from kvraft.v1 import kv_pb2, media_pb2, message_pb2, operation_pb2, pipeline_pb2
 from kvraft.wire.servers import Server
 from kvraft.wire.status import to_status
 
@@ -63,6 +63,8 @@ _log = structlog.get_logger(__name__)
 _OPERATIONS = operations()
 _PULL = _OPERATIONS[message_pb2.PullMessagesRequest]
 _PIPELINE = _OPERATIONS[pipeline_pb2.PipelineRequest]
+_UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
+"""The only client stream. Its first request is admitted, and its handler reads the others."""
 _SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
 _OF_GRPC = Operation(
     name="gRPC",
@@ -168,7 +170,6 @@ class Gate(grpc.GenericRpcHandler):
         self.names: list[str] = []
         """Full names of the services, in the order in which they were added."""
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
-        self._client_streams: set[str] = set()
         self._unknown = self._refusing(RequestError.of(Reason.UNIMPLEMENTED))
         what = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
         self._overladen = self._refusing(RequestError(Reason.INVALID_ARGUMENT, what))
@@ -195,7 +196,7 @@ class Gate(grpc.GenericRpcHandler):
         """Returns what serves a unary call of the contract that another call carries, or refuses it."""
         handler: Any = self._handlers.get(path)
         is_served = handler is not None and not handler.response_streaming and path.startswith("/kvraft.")
-        is_served = is_served and path[1:].replace("/", ".") not in self._client_streams
+        is_served = is_served and not path.endswith(f"/{_UPLOAD.name}")
         return cast(UnaryBehavior, handler.stream_unary if is_served else self._unknown.stream_stream)
 
     def _refusing(self, error: RequestError) -> grpc.RpcMethodHandler[Any, Any]:
@@ -213,9 +214,6 @@ class Gate(grpc.GenericRpcHandler):
         operation = of_rpc(name) if name.startswith("kvraft.") else _OF_GRPC
         decode, encode = _decoder(name, handler.request_deserializer), handler.response_serializer
         if not handler.response_streaming:
-            # The first request of a client stream is admitted. Its handler reads the others.
-            if handler.request_streaming:
-                self._client_streams.add(name)
             serve = self._unary(operation, handler.unary_unary or handler.stream_unary, decode, encode)
             return grpc.stream_unary_rpc_method_handler(serve)
         if handler.request_streaming:
@@ -265,7 +263,7 @@ class Gate(grpc.GenericRpcHandler):
                 raise not_kept(call, reads_only=not operation.changes_state)
             return answer
 
-        return self._answering_errors(operation.name, serve, is_timed=True)
+        return self._answering_errors(operation.name, serve, is_timed=operation != _UPLOAD)
 
     def _stream(self, operation: Operation, behavior: Behavior, decode: Decode) -> Behavior:
         """Returns the handler of a call that answers one request with a stream."""

@@ -68,8 +68,9 @@ class AdminServiceServicer:
 
     def ExportUser(self, request, context):
         """Exports all of a user's data at one revision as JSON Lines. This covers the user, devices,
-        sessions, contacts, blocks, groups, queued and scheduled messages, and dead letters. Writes an
-        audit entry. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
+        sessions, contacts, blocks, groups, queued and scheduled messages, dead letters and the
+        metadata of media files. Writes an audit entry. An unknown user returns NOT_FOUND with reason
+        USER_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -78,7 +79,8 @@ class AdminServiceServicer:
     def EraseUser(self, request, context):
         """Deletes all of a user's records in one revision. If a group loses its last owner, its oldest
         admin, or else its oldest member, becomes owner. Messages the user sent remain in their
-        recipients' queues. The call is idempotent and writes an audit entry.
+        recipients' queues, but their media files are deleted. The call is idempotent and writes an
+        audit entry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

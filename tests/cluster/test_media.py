@@ -196,7 +196,10 @@ def test_http_serves_ranges_and_grpc_passes_through_the_gateway(site: Site) -> N
     token = site.user("ed")
     with grpc.insecure_channel(site.gateway.address) as channel:
         relayed = Stub(channel, token)
-        relayed.upload("ed", DATA, media_id="voice", mime_type="audio/webm;codecs=opus")
+        first = first_request("ed", DATA, media_id="voice", mime_type="audio/webm;codecs=opus")
+        with relayed.paused_upload(first, b"", DATA) as call:
+            pass
+        assert call.result().media.media_id == "voice"
         assert relayed.download("ed", "voice") == DATA
         assert refusal(relayed.upload, "ed", DATA * 2) == "MEDIA_TOO_LARGE"
 

@@ -13,7 +13,16 @@ from google.rpc import code_pb2, status_pb2
 from kvraft.api import errors
 from kvraft.api.authorization import CLIENT_HEADER, FIND_LEADER_HEADER
 from kvraft.rpc import calls, logout
-from kvraft.v1 import auth_pb2, cluster_pb2, kv_pb2, lease_pb2, message_pb2, pipeline_pb2, session_pb2
+from kvraft.v1 import (
+    auth_pb2,
+    cluster_pb2,
+    kv_pb2,
+    lease_pb2,
+    media_pb2,
+    message_pb2,
+    pipeline_pb2,
+    session_pb2,
+)
 from tests.hostile import http2
 from tests.unit.rpc.secured_port import SecuredPort, outcome, secured_port, until
 from tests.unit.rpc.test_end_users import ISSUER, NOW_S, signed
@@ -297,5 +306,16 @@ def test_small_unread_responses_of_a_batch_count_against_the_budget() -> None:
                 await until(lambda: port.calls.meters.calls["Get"].ended.total() == 100)
                 assert port.calls.answer_bytes.taken >= 100 * size
             await until(lambda: not port.calls.answer_bytes.taken)
+
+    asyncio.run(story())
+
+
+def test_a_batch_cannot_carry_an_upload() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            port.node.do(disable_auth={})
+            upload = media_pb2.UploadMediaRequest(user_id="ann", size_bytes=1, sha256=bytes(32), data=b"x")
+            stream = await port.open("", carried("MediaService/UploadMedia", upload))
+            assert "UNIMPLEMENTED" in str(await stream.read())
 
     asyncio.run(story())

@@ -36,12 +36,14 @@ const (
 // Exports and erases users, checks data integrity and reads the audit log. Served by every node.
 type AdminServiceClient interface {
 	// Exports all of a user's data at one revision as JSON Lines. This covers the user, devices,
-	// sessions, contacts, blocks, groups, queued and scheduled messages, and dead letters. Writes an
-	// audit entry. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
+	// sessions, contacts, blocks, groups, queued and scheduled messages, dead letters and the
+	// metadata of media files. Writes an audit entry. An unknown user returns NOT_FOUND with reason
+	// USER_NOT_FOUND.
 	ExportUser(ctx context.Context, in *ExportUserRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportUserResponse], error)
 	// Deletes all of a user's records in one revision. If a group loses its last owner, its oldest
 	// admin, or else its oldest member, becomes owner. Messages the user sent remain in their
-	// recipients' queues. The call is idempotent and writes an audit entry.
+	// recipients' queues, but their media files are deleted. The call is idempotent and writes an
+	// audit entry.
 	EraseUser(ctx context.Context, in *EraseUserRequest, opts ...grpc.CallOption) (*EraseUserResponse, error)
 	// Reports whether erased data has been physically removed from this node's log and state files.
 	GetErasure(ctx context.Context, in *GetErasureRequest, opts ...grpc.CallOption) (*GetErasureResponse, error)
@@ -136,12 +138,14 @@ func (c *adminServiceClient) ListAuditEntries(ctx context.Context, in *ListAudit
 // Exports and erases users, checks data integrity and reads the audit log. Served by every node.
 type AdminServiceServer interface {
 	// Exports all of a user's data at one revision as JSON Lines. This covers the user, devices,
-	// sessions, contacts, blocks, groups, queued and scheduled messages, and dead letters. Writes an
-	// audit entry. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
+	// sessions, contacts, blocks, groups, queued and scheduled messages, dead letters and the
+	// metadata of media files. Writes an audit entry. An unknown user returns NOT_FOUND with reason
+	// USER_NOT_FOUND.
 	ExportUser(*ExportUserRequest, grpc.ServerStreamingServer[ExportUserResponse]) error
 	// Deletes all of a user's records in one revision. If a group loses its last owner, its oldest
 	// admin, or else its oldest member, becomes owner. Messages the user sent remain in their
-	// recipients' queues. The call is idempotent and writes an audit entry.
+	// recipients' queues, but their media files are deleted. The call is idempotent and writes an
+	// audit entry.
 	EraseUser(context.Context, *EraseUserRequest) (*EraseUserResponse, error)
 	// Reports whether erased data has been physically removed from this node's log and state files.
 	GetErasure(context.Context, *GetErasureRequest) (*GetErasureResponse, error)
