@@ -86,8 +86,8 @@ async def erase_user(asked: Asked) -> Plan:
     return Plan(
         title=f"Erase {shown(name)}",
         effects=(
-            f"{len(devices.devices)} devices, {waiting:,} queued messages, and all contacts, blocks "
-            "and group memberships will be deleted permanently.",
+            f"{len(devices.devices)} devices, {waiting:,} queued messages, and all contacts, blocks, "
+            "group memberships, conversation history and media files will be deleted permanently.",
             "Messages that this user sent to others are kept.",
         ),
         do=do,
