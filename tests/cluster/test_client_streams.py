@@ -147,7 +147,10 @@ def test_sources_and_ranges(cluster: LocalCluster, service: SyncClient) -> None:
     assert service.media.list("bob").used_files == 2
     gateway = cluster.gateway_url.removeprefix("http://")
     with SyncClient(gateway, token=cluster.user_token("bob"), timeout_s=PATIENCE_S) as bob:
-        assert bob.media.read(media) == data
+        assert bob.media.read(bob.media.upload("bob", data)) == data
+        assert bob.media.upload("bob", data, media_id="same") == media
+        with pytest.raises(InvalidArgument, match="MEDIA_TOO_LARGE"):
+            bob.media.upload("bob", bytes(FILE_BYTES_MAX + 1))
         with bob.sessions.watch_presence("bob", ["nobody"]) as watch:
             assert not next(iter(watch)).online
 
