@@ -295,6 +295,10 @@ bench-cpu: install ## Measure the CPU time of each stage of put, send, deliver a
 bench-media: install ## Measure the throughput and peak memory of a 100 MB upload and download (S3 needs seaweedfs)
 	$(BIN)/python -m bench.media
 
+.PHONY: bench-history
+bench-history: install ## Compare the cost of a history page at 1,000 and 1,000,000 stored messages
+	$(BIN)/python -m bench.history
+
 .PHONY: bench-hostile
 bench-hostile: install ## Measure the effect of request floods on a node and its other clients
 	$(BIN)/python -m tests.hostile

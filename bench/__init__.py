@@ -6,6 +6,7 @@ latency         `make bench-latency`: messages from end to end, and through the 
 idle            `make bench-idle`: a gateway before which thousands of browsers wait
 cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
 cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
+history         `make bench-history`: the cost of a history page by the size of the conversation
 failover        `make bench-failover`: from the death of a leader to the next write
 flush           `make bench-flush`: a put while the state is written to its files
 media           `make bench-media`: throughput and peak memory of a large upload and download
@@ -13,6 +14,7 @@ seaweed         an S3-compatible server for it
 scale           `make scale`: what grows with the number of users
 results         what `peers` and `cost` found, for each release
 python_load     the load of a program that uses the Python library
+push_worker     drains the push feed during a benchmark
 load            callers that each wait for their answer and call again
 kvraft_cluster  three nodes of kvraft
 processes       child processes, and what they use

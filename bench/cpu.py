@@ -18,6 +18,7 @@ from typing import Any, cast
 
 from kvraft import compiled
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch, CommandGroup
+from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.node.deliveries.acknowledgements import GATHER_MS
@@ -131,7 +132,16 @@ class Node:
             common | {"message_id": f"{work}-{number}", "user_id": self.users[number % len(self.users)]}
             for number in numbers
         ]
-        self.write(work, [{"user_data": {"send_message": {"message": each}}} for each in messages])
+        requests = [{"message": each, "keep_history": work == "history"} for each in messages]
+        self.write(work, [{"user_data": {"send_message": each}} for each in requests])
+
+    def enable_history_and_push(self) -> None:
+        """Registers the sender, who then has a history too, and gives each mailbox a push token."""
+        self.set_up(user_data={"register_device": {"user_id": "sender", "device_id": DEVICE}})
+        for user_id in self.users:
+            token = {"user_id": user_id, "device_id": DEVICE, "token": {"token": "t" * 64}}
+            self.set_up(user_data={"set_push_token": token})
+        self.flush("setup")
 
     def attach(self) -> None:
         """Opens a session for each mailbox, and attaches it."""
@@ -181,14 +191,23 @@ class Node:
         return len(commands)
 
 
+def prepare() -> None:
+    """Makes this process serve requests as a node does."""
+    CALL.set(Call(Calls(level=lambda: features.LATEST), "bench"))
+    collect_rarely()
+
+
 def measure(work: str, node: Node, batches: list[range]) -> None:
-    """Runs one workload. `send` fills offline mailboxes; `online` delivers each message at once."""
+    """Runs one workload. `send` fills offline mailboxes; `online` delivers each message at once. `history`
+    is `send` with history and push tokens."""
     if work == "online":
         node.attach()
+    elif work == "history":
+        node.enable_history_and_push()
     for numbers in batches:
         if work == "put":
             node.write(work, [{"put": {"key": b"key%08d" % number, "value": PAYLOAD}} for number in numbers])
-        elif work == "send":
+        elif work in ("send", "history"):
             node.send(work, numbers)
         else:
             node.send("online send", numbers)
@@ -200,7 +219,9 @@ def measure(work: str, node: Node, batches: list[range]) -> None:
 def main() -> None:
     """Prints the CPU time per operation of each stage."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("workloads", nargs="*", default=["put", "send", "online"], help="put, send or online")
+    parser.add_argument(
+        "workloads", nargs="*", default=["put", "send", "history", "online"], help="default: all four"
+    )
     parser.add_argument("--operations", type=int, default=20_000, help="operations per round")
     parser.add_argument("--batch", type=int, default=64, help="operations per log entry")
     parser.add_argument("--mailboxes", type=int, default=1_000, help="recipients, with one device each")
@@ -208,8 +229,7 @@ def main() -> None:
     options = parser.parse_args()
     numbers = range(options.operations)
     batches = [numbers[first : first + options.batch] for first in numbers[:: options.batch]]
-    CALL.set(Call(Calls(), "bench"))
-    collect_rarely()
+    prepare()
     print(f"{'compiled' if compiled.in_use() else 'interpreted'} modules; microseconds of CPU per operation")
     for work in options.workloads:
         rounds, digest = [], 0

@@ -78,7 +78,7 @@ func (w *work) put(number uint64) *pb.PutRequest {
 
 // Message returns one that is queued once, however often it is sent.
 func (w *work) message(number uint64) *pb.SendMessageRequest {
-	return &pb.SendMessageRequest{Message: &pb.Message{
+	return &pb.SendMessageRequest{KeepHistory: w.keepHistory, Message: &pb.Message{
 		MessageId:   w.messageID(number),
 		SenderId:    "sender",
 		Destination: &pb.Message_UserId{UserId: userOf(number % w.mailboxes)},

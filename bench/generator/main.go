@@ -35,6 +35,8 @@ type work struct {
 	// Unique per run, so that no message is deduplicated against an earlier run.
 	run      string
 	security security
+	// Whether kvraft stores each message in the conversation history.
+	keepHistory bool
 }
 
 // Call performs the operation with this number and returns when it is complete.
@@ -77,6 +79,7 @@ func parseFlags() work {
 	flag.StringVar(&w.operation, "operation", "put", "put, get, send or deliver (send, receive and acknowledge)")
 	flag.IntVar(&w.callers, "callers", 64, "number of concurrent callers")
 	flag.Uint64Var(&w.mailboxes, "mailboxes", 1, "number of mailboxes")
+	flag.BoolVar(&w.keepHistory, "keep-history", false, "send to kvraft with keep_history")
 	flag.StringVar(&w.security.caFile, "ca-file", "", "CA certificate that verifies kvraft's nodes; enables TLS")
 	flag.StringVar(&w.security.certFile, "cert-file", "", "client certificate for mTLS with kvraft")
 	flag.StringVar(&w.security.keyFile, "key-file", "", "private key of the client certificate")

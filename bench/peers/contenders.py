@@ -114,6 +114,13 @@ CONTENDERS = (
         operations=_ALL,
     ),
     Contender(
+        key="messenger",
+        name="kvraft, generated client, history and push",
+        system=kvraft.MESSENGER,
+        load=(*_load("kvraft"), "--keep-history"),
+        operations=("send",),
+    ),
+    Contender(
         key="grpcio",
         name="kvraft, generated client, grpcio transport",
         system=kvraft.ON_GRPCIO,
@@ -166,6 +173,7 @@ PAIRS = tuple(
     for key, references in {
         "unary": ("etcd", "jetstream-ids", "grpcio", "before-unary"),
         "secure": ("unary",),
+        "messenger": ("unary",),
         "grpcio": ("etcd", "jetstream-ids"),
         "go": ("etcd", "jetstream-ids", "before-go"),
     }.items()

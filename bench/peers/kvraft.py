@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from bench import kvraft_cluster
-from bench.kvraft_cluster import PROGRAM, SENDER
+from bench.kvraft_cluster import DEVICE, PROGRAM, SENDER
 from bench.peers.system import NODES, Nodes, System
+from bench.processes import running
 from kvraft.client import Client, Grant, TlsFiles
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.private_files import write_private
@@ -37,6 +39,23 @@ def _bare_nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
     with kvraft_cluster.cluster(directory, program=program) as cluster:
         asyncio.run(_register(cluster.addresses))
         yield Nodes(endpoints=cluster.addresses, pids=cluster.pids)
+
+
+@contextlib.contextmanager
+def _messenger_nodes(directory: Path) -> Iterator[Nodes]:
+    """Runs nodes whose mailboxes are offline devices with push tokens, and a worker that drains the feed."""
+    with _bare_nodes(PROGRAM, directory) as nodes:
+        endpoints, logs = ",".join(nodes.endpoints), directory / "worker"
+        asyncio.run(_enable_push(endpoints))
+        logs.mkdir()
+        with running([[sys.executable, "-m", "bench.push_worker", endpoints]], [], logs):
+            yield nodes
+
+
+async def _enable_push(endpoints: str) -> None:
+    async with Client(endpoints, timeout_s=30) as client:
+        await kvraft_cluster.register(client, [SENDER])  # a registered sender has a history too
+        await asyncio.gather(*(client.push.set_token(user, DEVICE, "t" * 64) for user in _USERS))
 
 
 @contextlib.contextmanager
@@ -80,6 +99,7 @@ async def _register(endpoints: list[str]) -> None:
 
 KVRAFT = System(name="kvraft", version_command=[*PROGRAM, "--version"], nodes=_nodes)
 SECURED = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_secured_nodes)
+MESSENGER = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_messenger_nodes)
 ON_GRPCIO = System(
     name="kvraft",
     version_command=KVRAFT.version_command,

@@ -168,7 +168,10 @@ class Model:
         for entry in self._copies(request):
             entry.payload, entry.is_deleted = b"", True
         for device in DEVICES:
-            if all(each.entry.revision == self._revision for each in queues.live_after(self._state, *device, 0, 0)):
+            if all(
+                each.entry.revision == self._revision
+                for each in queues.live_after(self._state, *device, 0, 0)
+            ):
                 self._hidden.pop(device, None)  # the queue was empty before the event, which gets a new entry
 
     def _mark_read(self, request, _):
