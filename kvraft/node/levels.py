@@ -68,10 +68,10 @@ def objection(members: Configuration, level: int) -> RequestError | None:
     )
 
 
-def too_low(since: int, level: int) -> RequestError:
+def too_low(since: int, level: int, option: str = "") -> RequestError:
     """Returns why an operation is refused that a higher level brings."""
     what = f"needs feature level {since}, and the cluster is at {level}"
-    return RequestError.of(Reason.FEATURE_LEVEL, what, field="")
+    return RequestError.of(Reason.FEATURE_LEVEL, f"with {option} {what}" if option else what, field="")
 
 
 def span(build: Build) -> str:

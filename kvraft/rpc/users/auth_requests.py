@@ -38,7 +38,7 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
     check_count("role.grants", role.grants, GRANTS_MAX)
     for position, grant in enumerate(role.grants):
         if grant.resource == operation_pb2.RESOURCE_PUSH_FEED:
-            feature_level.require(features.MESSENGER_OPTIONS)
+            feature_level.require(features.MESSENGER_OPTIONS, "a grant on the push feed")
         try:
             _check_grant(grant)
         except RequestError as error:

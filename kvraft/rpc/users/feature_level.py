@@ -6,8 +6,8 @@ from kvraft.node import levels
 from kvraft.rpc.calls import CALL
 
 
-def require(level: int) -> None:
-    """Raises RequestError if the cluster is below this level."""
+def require(level: int, option: str = "") -> None:
+    """Raises RequestError if the cluster is below this level. `option` names what needs it."""
     call = CALL.get(None)  # None for a forwarded command, which its first node has checked
     if call is not None and call.level() < level:
-        raise levels.too_low(level, call.level())
+        raise levels.too_low(level, call.level(), option)

@@ -33,7 +33,7 @@ def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     _check_group(request.group)
     check_mask("update_mask", request.update_mask, (*groups.FIELDS, *groups.OPTIONS))
     if any(path in groups.OPTIONS for path in request.update_mask.paths):
-        feature_level.require(features.MESSENGER_OPTIONS)
+        feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
     check_etag("etag", request.etag)
     _check_actor(request.actor_id)
 
@@ -52,7 +52,7 @@ def _check_group(group: group_pb2.Group) -> None:
     check_bytes("group.title", group.title, TITLE_BYTES_MAX)
     check_bytes("group.data", group.data, DATA_BYTES_MAX)
     if group.membership_events or group.HasField("history_retention"):
-        feature_level.require(features.MESSENGER_OPTIONS)
+        feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
         check_retention("group.history_retention", group.history_retention)
 
 

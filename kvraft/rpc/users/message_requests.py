@@ -86,7 +86,7 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
 
 
 def _check_options(request: message_pb2.SendMessageRequest) -> None:
-    feature_level.require(features.MESSENGER_OPTIONS)
+    feature_level.require(features.MESSENGER_OPTIONS, "history, sender copies or device payloads")
     if request.keep_history and request.HasField("deliver_time"):
         raise invalid("keep_history", "must not be set for a scheduled message")
     _check_device_payloads(request.device_payloads, request.message.group_id)
