@@ -11,7 +11,7 @@ import pytest
 
 from kvraft.api import media_uris
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import media_rows, media_shares, timers
+from kvraft.machine.users import media, media_rows, media_shares, timers
 from kvraft.machine.users.check import StateCheck
 from kvraft.rpc.users.export import export_lines
 from kvraft.rpc.users.user_service import user_of
@@ -135,6 +135,12 @@ def test_the_quota_counts_reservations_and_a_retry_once(store: MediaStore) -> No
     assert store.reserve("a").media.media_id == "a"
     assert store.reserve("a", sha256=bytes(32)) is Reason.MEDIA_ID_REUSED
     assert store.reserve(user_id="nobody") is Reason.USER_NOT_FOUND
+
+
+def test_files_are_limited(store: MediaStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(media, "MEDIA_FILES_MAX", 1)
+    store.upload("a")
+    assert store.reserve("b", size_bytes=1) is Reason.MEDIA_QUOTA_EXCEEDED
 
 
 def test_an_attached_file_lasts_until_its_lifetime_ends(store: MediaStore) -> None:
