@@ -27,6 +27,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import click
 
+from kvraft.api.limits import DEVICE_ID_BYTES_MAX, USER_ID_BYTES_MAX
 from kvraft.local.issuer import LocalIssuer
 
 PUBLIC = Path(__file__).with_name("public")
@@ -86,19 +87,27 @@ class Handler(SimpleHTTPRequestHandler):
 
     def _send_token(self, query: dict[str, str]) -> None:
         issuer, lifetime_s = self._site.issuer, self._site.lifetime_s
-        if "user" not in query:
-            self.send_error(HTTPStatus.BAD_REQUEST, "the parameter `user` is required")
+        user, device = query.get("user", ""), query.get("device", "")
+        if not (_is_id(user, USER_ID_BYTES_MAX) and _is_id(device, DEVICE_ID_BYTES_MAX)):
+            error = (
+                f"Use printable names: up to {USER_ID_BYTES_MAX} bytes, {DEVICE_ID_BYTES_MAX} for devices."
+            )
+            self._send_json({"error": error}, HTTPStatus.BAD_REQUEST)
         elif issuer is None:
             self._send_json({})
         else:
-            token = issuer.mint(query["user"], device_id=query.get("device", ""), lifetime_s=lifetime_s)
+            token = issuer.mint(user, device_id=device, lifetime_s=lifetime_s)
             self._send_json({"token": token, "expiresIn": lifetime_s})
 
-    def _send_json(self, value: object) -> None:
-        self.send_response(HTTPStatus.OK)
+    def _send_json(self, value: object, status: HTTPStatus = HTTPStatus.OK) -> None:
+        self.send_response(status)
         self.send_header("Content-Type", "application/json")
         self.end_headers()
         self.wfile.write(json.dumps(value).encode())
+
+
+def _is_id(name: str, bytes_max: int) -> bool:
+    return name.isprintable() and 1 <= len(name.encode()) <= bytes_max
 
 
 class Server(ThreadingHTTPServer):
@@ -123,6 +132,7 @@ def dev_cluster(data_dir: Path, base_port: int, origin: str, server: Server) -> 
             yield f"http://localhost:{port}"
         finally:
             cluster.terminate()
+            cluster.wait()  # after Ctrl-C, Popen itself does not wait
 
 
 def _is_listening(port: int) -> bool:

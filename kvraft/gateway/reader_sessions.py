@@ -158,9 +158,10 @@ class _ReaderSession:
         return self._epoch
 
     async def _renew(self) -> None:
-        while True:
+        """Raises KvraftError if the lease is gone, which after a restore no session event reports."""
+        while self._lease_id:
             await asyncio.sleep(TTL_S / _RENEWALS_PER_TTL)
-            await self._renew_once()
+            await _call(self._caller, lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
 
     async def _renew_once(self) -> bool:
         """Returns whether there is a lease."""

@@ -95,6 +95,7 @@ class Device:
         await expect(self.page.locator("#status")).to_have_text(status)
 
     async def press(self, name: str, within: Any = None) -> None:
+        await self.page.bring_to_front()  # a background tab renders one frame per second
         await (within or self.page).get_by_role("button", name=name, exact=True).click()
 
     def row(self, title: str) -> Any:
@@ -113,6 +114,7 @@ class Device:
         await expect(self.message(text).locator(".receipt")).to_have_attribute("aria-label", label)
 
     async def select(self, title: str) -> None:
+        await self.page.bring_to_front()
         await self.row(title).click()
         await expect(self.page.locator("#chat-title")).to_have_text(title)
 

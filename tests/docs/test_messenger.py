@@ -164,6 +164,7 @@ class Story:
         await self.cid.record("Record a video")
         await self.phone.press("Share your location")
         await self.has_media(self.ann)
+        assert (await self.cid.page.get_by_label("Video from cid").evaluate(PLAY)).startswith("blob:")
         await expect(self.bob.page.get_by_alt_text("Photo from ann")).to_have_js_property(
             "naturalWidth", 1_100
         )
@@ -305,6 +306,11 @@ def test_one_command_starts_everything(tmp_path: Path) -> None:
             await other.has_status("Connected")
             await device.press("Retry")
             await other.has_unread("ann", 1)
+            duplicate = Device(await browser.new_page())
+            await duplicate.page.goto(f"http://localhost:{port}/?user=a%00b")
+            await expect(duplicate.page.locator("#login .error")).to_contain_text("printable")
+            await duplicate.page.goto(other.page.url)
+            await other.has_status("Opened in another tab")
             anonymous = await other.page.request.get(
                 f"http://127.0.0.1:{base_port + 6}/v1/users/ann/conversations"
             )

@@ -16,8 +16,9 @@ const TOAST_MS = 6_000;
 // Replace this with a call to your login service.
 async function login(user, device) {
   const response = await fetch(`token?${new URLSearchParams({ user, device })}`);
-  if (!response.ok) throw new Error(`the login failed with status ${response.status}`);
-  return response.json();
+  const result = await response.json();
+  if (!response.ok) throw new Error(result.error);
+  return result;
 }
 
 function navigate(conversation) {
@@ -35,6 +36,12 @@ function toast({ error }) {
   setText($("#toast"), errorText(error));
   clearTimeout(toastTimer);
   toastTimer = setTimeout(() => setText($("#toast"), ""), TOAST_MS);
+}
+
+function showLogin(error) {
+  setText($("#login .error"), error?.message ?? "");
+  $("#login").hidden = false;
+  $("#login input").focus();
 }
 
 async function start(userId, deviceId, Transport) {
@@ -55,9 +62,6 @@ async function start(userId, deviceId, Transport) {
 
 const query = new URLSearchParams(location.search);
 const [user, device] = [query.get("user")?.trim(), query.get("device")?.trim() || "browser"];
-if (user) {
-  await start(user, device, query.get("transport") === "sse" ? SseTransport : SocketTransport);
-} else {
-  $("#login").hidden = false;
-  $("#login input").focus();
-}
+const Transport = query.get("transport") === "sse" ? SseTransport : SocketTransport;
+if (user) login(user, device).then(() => start(user, device, Transport), showLogin);
+else showLogin();

@@ -22,6 +22,8 @@ LENGTHS = {
     **dict.fromkeys(("compares", "success", "failure", "calls"), 128),
     **dict.fromkeys(("grants", "requests", "one_time", "GetPresenceRequest.user_ids"), 100),
     "updates": 500,
+    "results": 256,
+    "device_payloads": 12,
     "roles": 20,
     "labels": 16,
     "device_ids": 6,

@@ -52,7 +52,7 @@ export class SocketTransport {
   #handle({ events = [], presence, presenceProblem, problem }, fail) {
     if (problem) fail(errorOf(problem));
     if (presence) this.#listener.onPresence(presence.presences);
-    if (presenceProblem) backOff().then(() => this.watchPresence(this.#watched));
+    if (presenceProblem?.status >= 429) backOff().then(() => this.watchPresence(this.#watched));
     let throughSeq;
     for (const { attached, delivery, closed, commandRefused } of events) {
       if (attached) this.#listener.onConnected();

@@ -81,13 +81,13 @@ export class Conversation {
     this.#app.changed();
   });
 
-  // Applies a stored message or event from the device's queue.
+  // Applies a stored message or event from the device's queue. Unknown events are ignored.
   receive(delivery) {
     const { senderId, payload, editTime = delivery.acceptTime, event = {} } = delivery.message;
     if (event.edited) this.timeline.change(senderId, event.edited.messageId, { payload, editTime });
     else if (event.deleted) this.timeline.change(senderId, event.deleted.messageId, { deleted: true });
     else if (event.read) this.#advanceMarker(senderId, event.read.throughRevision);
-    else {
+    else if (event.membership || !delivery.message.event) {
       this.timeline.merge(delivery, { isDelivery: true });
       this.setTyping(senderId, false);
     }
