@@ -84,6 +84,11 @@ from kvraft.client.leases.results import Lease
 from kvraft.client.leases.results import LeasePage
 from kvraft.client.leases.results import RevokeLeaseResult
 from kvraft.client.listing import Listing
+from kvraft.client.media.results import AdoptMediaStoreResult
+from kvraft.client.media.results import DeleteMediaResult
+from kvraft.client.media.results import MediaFile
+from kvraft.client.media.results import MediaPage
+from kvraft.client.media.results import MediaResult
 from kvraft.client.messaging.events import MembershipChange
 from kvraft.client.messaging.events import MembershipChanged
 from kvraft.client.messaging.events import MessageDeleted
@@ -241,6 +246,7 @@ __all__ = [
     "AcknowledgeResult",
     "AddMemberResult",
     "AddMembersResult",
+    "AdoptMediaStoreResult",
     "Alarm",
     "AlarmKind",
     "AlreadyExists",
@@ -287,6 +293,7 @@ __all__ = [
     "DeleteContactResult",
     "DeleteDeadLettersResult",
     "DeleteGroupResult",
+    "DeleteMediaResult",
     "DeleteMessageResult",
     "DeletePushTokenResult",
     "DeleteRange",
@@ -351,6 +358,9 @@ __all__ = [
     "LogHash",
     "MarkReadResult",
     "Media",
+    "MediaFile",
+    "MediaPage",
+    "MediaResult",
     "Member",
     "MemberPage",
     "MembershipChange",

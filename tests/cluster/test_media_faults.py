@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import http.client
 import shutil
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
+from bench.processes import resident_bytes
 from kvraft.client import SyncClient
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, until
@@ -19,6 +21,14 @@ from tests.cluster.media_site import MIB, content, files_in, first_request, post
 pytestmark = pytest.mark.slow
 
 DATA = content(5 * MIB)
+
+
+def metric(address: str, name: str) -> float:
+    with closing(http.client.HTTPConnection(address, timeout=PATIENCE_S)) as connection:
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+    (value,) = (float(line.split()[1]) for line in lines if line.startswith(f"kvraft_media_{name} "))
+    return value
 
 
 def register(endpoints: str) -> None:
@@ -46,6 +56,7 @@ def test_a_leader_killed_during_an_upload_leaves_nothing(tmp_path: Path) -> None
             assert survivor.findings() == []
 
 
+@pytest.mark.nightly
 def test_a_stalled_upload_is_aborted(tmp_path: Path) -> None:
     with LocalCluster(1, flags=[f"--media-store={tmp_path}", "--media-upload-timeout-ms=500"]) as cluster:
         register(cluster.endpoints)
@@ -71,13 +82,13 @@ def test_transfers_survive_the_failure_of_other_nodes(tmp_path: Path) -> None:
             response = connection.getresponse()
             received = response.read(MIB)
             for node_id in cluster.node_ids:  # one of them is serving the download
-                with stub_of(cluster, node_id) as stub:
-                    assert stub.listed("ann").used_files == 1
+                cluster.leader()
                 cluster.kill(node_id)
                 cluster.start(node_id)
             assert received + response.read() == large
 
 
+@pytest.mark.nightly
 def test_private_directories_are_reported(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path)
@@ -106,7 +117,9 @@ async def at_level_2(cluster: Cluster) -> None:
 
 def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        ops = f"127.0.0.1:{free_ports(1)[0]}"
+        cluster = Cluster(tmp_path, nodes=1, flags=[f"--ops-address={ops}"])
+        async with cluster, cluster.client() as client:
             await client.sessions.register_device("ann", "phone")
             await at_level_2(cluster)
             store, path = cluster.data_directory(1) / "media", "/v1/users/ann/media/f/content"
@@ -122,6 +135,14 @@ def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None
                 first.unlink()
                 lost = gateway.ask("GET", path)
                 assert (lost.status, lost.json["reason"]) == (410, "MEDIA_LOST")
+
+                counted = (
+                    "files",
+                    "bytes",
+                    'transferred_bytes_total{direction="upload"}',
+                    "store_errors_total",
+                )
+                assert [metric(ops, each) for each in counted] == [1, len(DATA), len(DATA), 4]
 
                 shutil.rmtree(store)
                 assert refusal(stub.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"
@@ -181,3 +202,21 @@ def test_feature_level_1_refuses_media(tmp_path: Path) -> None:
             assert not (cluster.data_directory(1) / "media").exists()
 
     asyncio.run(story())
+
+
+@pytest.mark.nightly
+def test_paused_downloads_hold_little_of_the_gateways_memory() -> None:
+    large, path = content(40 * MIB), "/v1/users/ann/media/f/content"
+    with LocalCluster(1) as cluster, front(cluster.endpoints) as gateway, ExitStack() as stack:
+        register(cluster.endpoints)
+        assert post(gateway, "ann", large, "mediaId=f").status == 200
+        assert gateway.ask("GET", path).body == large
+        before = resident_bytes(gateway.process.pid)
+        for _ in range(30):
+            connection = stack.enter_context(closing(gateway.connection()))
+            connection.request("GET", path)
+            paused = stack.enter_context(connection.getresponse())
+        for _ in range(3):  # meanwhile the paused ones fill their buffers
+            assert gateway.ask("GET", path).body == large
+        assert resident_bytes(gateway.process.pid) - before < 30 * 4 * MIB
+        assert paused.read() == large

@@ -39,6 +39,9 @@ volumeMounts:
   {{- /* Each cell prunes its own backups, so each has its own directory. */}}
   - {name: backups, mountPath: /backups{{ if .cell }}, subPath: cell{{ .cell }}{{ end }}}
   {{- end }}
+  {{- if (.Values.media).claimName }}
+  - {name: media, mountPath: /media}
+  {{- end }}
   {{- if .Values.backups.keySecret }}
   - {name: backup-key, mountPath: /etc/kvraft/backups, readOnly: true}
   {{- end }}
@@ -55,6 +58,9 @@ volumeMounts:
 {{- end }}
 {{- with .Values.backups.claimName }}
 - {name: backups, persistentVolumeClaim: {claimName: {{ . }}}}
+{{- end }}
+{{- with (.Values.media).claimName }}
+- {name: media, persistentVolumeClaim: {claimName: {{ . }}}}
 {{- end }}
 {{- with .Values.backups.keySecret }}
 - {name: backup-key, secret: {secretName: {{ . }}, defaultMode: 0440}}
