@@ -138,6 +138,13 @@ PUSH_ENTRIES_MAX = 256
 PUSH_LEASE_S_MAX = 3_600
 """Maximum lease duration and retry delay of a push entry."""
 
+# --- Sharding ---
+
+OUTBOX_ENTRIES_MAX = 10_000
+"""Entries that may wait between two shards before sends that need the channel are refused."""
+OUTBOX_BYTES_MAX = 64 << 20
+"""The same limit in bytes."""
+
 # --- Authentication and RBAC ---
 
 ROLES_MAX = 100

@@ -469,6 +469,23 @@ class Reason(ReasonRow):
     )
     CONVERSATION_NOT_FOUND = _row("NOT_FOUND", "the user has no history in this conversation", number=56)
 
+    # --- sharding -------------------------------------------------------------------------------
+
+    SHARD_MOVED = _row("UNAVAILABLE", "another cell owns the data", "retry", action="repeat", number=100)
+    SHARD_MOVING = _row(
+        "UNAVAILABLE", "the data is moving to another cell", "retry", action="repeat", number=101
+    )
+    OUTBOX_FULL = _row(
+        "RESOURCE_EXHAUSTED",
+        "too many effects are waiting for another shard, whose cell is slow or down",
+        "retry later",
+        number=102,
+        retry_after_ms=1_000,
+    )
+    CELL_CHANGE_REFUSED = _row(
+        "FAILED_PRECONDITION", "the change to the cells or shards is unsafe", number=103
+    )
+
     # --- said by the client library -------------------------------------------------------------
 
     CONNECT_FAILED = _row(

@@ -29,5 +29,6 @@ Modules:
     new_beginning           prepares the state of a restored or recovered cluster
     snapshot_check          validates a received snapshot
     errors                  errors that prevent applying the log
+    cells           sharding: ownership, the cross-shard outbox and moves
     users                   devices, sessions, contacts, groups and messages
 """

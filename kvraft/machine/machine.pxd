@@ -9,15 +9,17 @@ from kvraft.machine.users cimport commands as user_data
 from kvraft.machine.users.space cimport Touched, UserSpace
 
 cdef class Machine:
-    cdef public object clock_ms, is_amid_command, revision
+    cdef public object clock_ms, is_amid_command, revision, shards
     cdef public list changes
     cdef public Touched touched
-    cdef object _caller, _clients, _level, _memory_row, _migrated, _state
+    cdef object _caller, _clients, _has_request_id, _level, _memory_row, _migrated, _state
     cdef public long long allowance
     cdef readonly long long _work
 
-    @cython.locals(space=KvSpace, users=UserSpace)
+    cdef UserSpace _users(self, KvSpace space)
     cdef _execute(self, command, term)
+    @cython.locals(space=KvSpace, users=UserSpace)
+    cdef _execute_owned(self, command, term)
     @cython.locals(space=KvSpace, users=UserSpace, result=object)
     cdef Answer _execute_plain(self, command)
     cdef _spend(self, long long work)

@@ -25,6 +25,10 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands, plain
 from kvraft.machine.caller import NOBODY
+from kvraft.machine.cells import commands as cell_commands
+from kvraft.machine.cells import routing, shard_answers, shards
+from kvraft.machine.cells.foreign import WithForeignRows
+from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import (
@@ -80,6 +84,7 @@ class Machine:
     __slots__ = (
         "_caller",
         "_clients",
+        "_has_request_id",
         "_level",
         "_memory_row",
         "_migrated",
@@ -90,6 +95,7 @@ class Machine:
         "clock_ms",
         "is_amid_command",
         "revision",
+        "shards",
         "touched",
     )
 
@@ -100,6 +106,9 @@ class Machine:
         self._memory_row = state.get(keys.MACHINE)
         self._migrated = state.get(keys.MIGRATED)
         """Only a migration writes this row, before any machine exists."""
+        self.shards = state.get(shards.TABLE)
+        """The status of each shard (`cells.shards`); None unless the cluster is sharded."""
+        self._has_request_id = False
         self._clients = Clients(state)
         self._caller = NOBODY
         """Whose command is executed."""
@@ -150,6 +159,24 @@ class Machine:
         self.revision = revision
         self._write_memory()
 
+    def track(self, moving: range) -> Tracker:
+        """Between two entries, begins to record the changes to these shards, instead of any others."""
+        state = self._state.state if isinstance(self._state, Tracker) else self._state
+        self._state = tracker = Tracker(state, moving)
+        return tracker
+
+    def untrack(self, tracker: Tracker) -> bool:
+        """Stops recording. Returns False if it had already stopped, as when a snapshot is installed."""
+        if self._state is not tracker:
+            return False
+        self._state = tracker.state
+        return True
+
+    def _users(self, space: KvSpace) -> UserSpace:
+        users = UserSpace(space, self.clock_ms, self.touched, self._level, self._migrated)
+        users.shards = self.shards
+        return users
+
     def _pause(self) -> Iterator[None]:
         self._write_memory()
         yield None
@@ -173,6 +200,7 @@ class Machine:
         fingerprint, known = self._recall(data, command)
         if known is not None:
             return known
+        self._has_request_id = bool(fingerprint)
         if self._caller.rights_revision and rights_changed(self._state, self._caller):
             return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not remembered: it is to come again
         if command.HasField("list"):
@@ -224,11 +252,15 @@ class Machine:
 
     def _execute_plain(self, command: plain.Plain) -> Answer:
         """Executes a command as `_execute` would."""
+        if self.shards is not None and (
+            refused := routing.refusal_of_plain(self.shards, command, self._has_request_id)
+        ):
+            return Answer(self.revision, refused)
         space = KvSpace(self._state, self.revision + 1, self._caller)
         if isinstance(command, plain.Put):
             space.put(command.key, command.value)
             return self._finish(space, PLAIN_PUT, changed=False)
-        users = UserSpace(space, self.clock_ms, self.touched, self._level, self._migrated)
+        users = self._users(space)
         result: Result
         if isinstance(command, plain.Outgoing):
             result = sends.send_plain(users, command)
@@ -240,6 +272,35 @@ class Machine:
 
     def _execute(self, command: command_pb2.Command, term: int) -> Answer | Generator[None, None, Answer]:
         """Does a command, or what is left to do of one that goes in steps."""
+        if self.shards is not None and (shard := routing.shard_of_command(command)) is not None:
+            if refused := routing.refusal(self.shards, shard, self._has_request_id):
+                return Answer(self.revision, refused)
+            if shard == shards.HOME:
+                self.touched.cells |= command.HasField("user_data")  # the auth rows are copied to each cell
+            elif command.shard_key and shard != shards.FEED:
+                return self._execute_once(command, term, shard)
+        return self._execute_owned(command, term)
+
+    def _execute_once(
+        self, command: command_pb2.Command, term: int, shard: int
+    ) -> Generator[None, None, Answer]:
+        record = shard_answers.Record(self._state, command, shard, self.clock_ms)
+        if (known := record.recall(self.revision)) is not None:
+            return known
+        done = self._execute_owned(command, term)
+        answer = done if isinstance(done, Answer) else (yield from done)
+        record.remember(answer)
+        return answer
+
+    def _execute_cell(self, space: KvSpace, command: command_pb2.Command) -> Generator[None, None, Answer]:
+        users = self._users(space)
+        result = yield from self._run_steps(users, cell_commands.apply(users, command.cell))
+        self.shards = self._state.get(shards.TABLE)
+        return (yield from self._finish_steps(space, result, changed=users.changed))
+
+    def _execute_owned(
+        self, command: command_pb2.Command, term: int
+    ) -> Answer | Generator[None, None, Answer]:
         space = KvSpace(self._state, self.revision + 1, self._caller)
         changed = False
         result: Result
@@ -247,7 +308,9 @@ class Machine:
             case "put":
                 result = kv.put(space, command.put)
             case "user_data":
-                users = UserSpace(space, self.clock_ms, self.touched, self._level, self._migrated)
+                users = self._users(space)
+                if self.shards is not None:
+                    users.foreign = WithForeignRows(self._state, self.shards, command.foreign_rows)
                 done = user_data.apply(users, command.user_data)
                 if not isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._execute_in_steps(users, done)
@@ -275,12 +338,14 @@ class Machine:
             case "renew_leases":
                 result = lease_commands.renew(self._state, command.renew_leases, self.clock_ms)
             case "revoke_lease":
-                users = UserSpace(space, self.clock_ms, self.touched, self._level)
+                users = self._users(space)
                 result = lease_commands.revoke(users, command.revoke_lease)
                 changed = not isinstance(result, Failed)
                 space.work += users.work
             case "expire":
                 return self._execute_expire(space, command.expire, term)
+            case "cell":
+                return self._execute_cell(space, command)
             case "list":
                 result = Failed(Reason.INVALID_ARGUMENT)  # inside of another one
             case None if not len(UnknownFieldSet(command)):
@@ -298,7 +363,7 @@ class Machine:
     def _execute_expire(
         self, space: KvSpace, command: command_pb2.ExpireCommand, term: int
     ) -> Generator[None, None, Answer]:
-        users = UserSpace(space, self.clock_ms, self.touched, self._level)
+        users = self._users(space)
         changed = yield from self._run_steps(users, self._expire(users, command, term))
         return (yield from self._finish_steps(space, DoneResult(), changed=changed))
 
@@ -361,6 +426,7 @@ class Machine:
         if command.user_data:
             yield from due.do(users)
             work += keyed_answers.forget(self._state, self.clock_ms)
+            work += shard_answers.forget(self._state, self.clock_ms)
         if command.answers_before:
             work += erased_answers.erase(self._state, self._clients, command.answers_before)
         users.space.work += work

@@ -22,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.machine import features, keys, lease_commands
+from kvraft.machine.cells import shards
 from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import keys as user_keys
@@ -38,13 +39,14 @@ def begin_anew(state: StateTransaction, revision: int, now_ms: int) -> None:
     machine = Machine(state)
     machine.skip_to(revision)
     users = UserSpace(KvSpace(state, revision), now_ms, Touched(), features.LATEST)
+    users.shards = state.get(shards.TABLE)
     sequences.raise_floor(users, revision)
     revocations.after_restore(users)
     media.after_restore(users)
     lease_commands.end_all(users)
     for row_key, row in _clients(state):
         state.delete(row_key, row)
-    for user_id in users_after(state, ""):
+    for user_id in users_after(shards.served(state, shards.COMPLETE), ""):
         _register_devices(users, user_id)
 
 

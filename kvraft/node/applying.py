@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from kvraft.machine.machine import AppliedGroup
+from kvraft.machine.users.space import Touched
 from kvraft.node import levels
 from kvraft.node.core import Core
 from kvraft.node.deliveries.delivery import DeliveryHub
@@ -46,6 +47,7 @@ class Applying:
 
     def __init__(self, replica: Audience) -> None:
         self._replica = replica
+        self.on_cells_changed: Callable[[Touched], None] = lambda _: None
         self._entries: deque[Entry] = deque()
         """Committed and handed over by the algorithm."""
         self._steps: Iterator[AppliedGroup | None] | None = None
@@ -156,5 +158,7 @@ class Applying:
         replica.watches.presence.publish(machine.touched)
         replica.deliveries.publish(machine.touched)
         replica.queue_waiters.wake(machine.touched.queues)
+        if machine.touched.cells:
+            self.on_cells_changed(machine.touched)
         if machine.touched.erased:
             replica.upkeep.erasures.applied(machine.touched.erased, machine.clock_ms)

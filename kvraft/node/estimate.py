@@ -34,6 +34,10 @@ def of_command(state: StateReader, command: command_pb2.Command) -> int:
     match command.WhichOneof("command"):
         case "user_data":
             return of_user_data(state, command.user_data)
+        case "cell":
+            return (
+                RECIPIENT_WORK * len(command.cell.deliver.effect.owner_ids) + len(command.cell.shard.rows) + 1
+            )
         case "delete_range":
             return min(command.delete_range.limit, COMMAND_WORK_MAX)
         case "batch_write":

@@ -20,6 +20,7 @@ from itertools import islice
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import clients, keyed_answers, leases
+from kvraft.machine.cells import shard_answers
 from kvraft.machine.results import Answer
 from kvraft.machine.users import due
 from kvraft.node.core import Proposer
@@ -62,6 +63,7 @@ class Expiry:
         user_data = due.exists(replica.state, clock_ms) or keyed_answers.has_forgettable(
             replica.state, clock_ms
         )
+        user_data = user_data or shard_answers.has_forgettable(replica.state, clock_ms)
         tells = leaps and any(True for _ in leases.scan(replica.state, 0))
         if not (ended or idle or user_data or tells or answers_before):
             return

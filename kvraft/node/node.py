@@ -25,6 +25,8 @@ from kvraft.machine.results import Answer, Failed
 from kvraft.metrics.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
 from kvraft.node import levels
 from kvraft.node.alarms import Alarms
+from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.router import is_numbered_and_moved
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
 from kvraft.node.reads import OnFresh
@@ -105,6 +107,7 @@ class Node:
         """Requests since the last turn that took them."""
         self.pending_bytes = Share(self.replica.settings.waiting_bytes_max)
         """Of the bytes of commands that are not answered."""
+        self.cells = Cells(self)
 
     @staticmethod
     def now_ms() -> int:
@@ -178,11 +181,24 @@ class Node:
                 stages = of_write(accepted_ms, given_ms, committed_ms, self.now_ms())
             on_outcome(answer, stages)
 
+        def on_local_answer(answer: Answer | RequestError) -> None:
+            if (
+                self.cells.is_sharded
+                and isinstance(answer, Answer)
+                and is_numbered_and_moved(command, answer)
+            ):
+                self.cells.submit(command, grows_state=grows_state, work=work, on_answer=on_answer)
+            else:
+                on_answer(answer)
+
+        if self.cells.is_sharded:
+            self.cells.submit(command, grows_state=grows_state, work=work, on_answer=on_answer)
+            return
         self.replica.submit(
             command,
             grows_state=grows_state,
             now_ms=accepted_ms,
-            on_answer=on_answer,
+            on_answer=on_local_answer,
             work=work,
             traces=traces,
         )
@@ -211,7 +227,7 @@ class Node:
         self.replica.read_at_least(revision, now_ms=self.now_ms(), on_fresh=on_fresh)
         await done
 
-    async def moment(self) -> StateView:
+    async def moment(self, at_that_moment: Callable[[], None] = lambda: None) -> StateView:
         """Returns the state as it is after an entry of the log, to be closed. Raises StorageError."""
         done: asyncio.Future[StateView] = self._loop.create_future()
 
@@ -219,6 +235,7 @@ class Node:
             if done.done():
                 view.close()
             else:
+                at_that_moment()
                 done.set_result(view)
 
         self.replica.applying.then(on_moment)

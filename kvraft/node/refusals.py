@@ -20,7 +20,7 @@ _LIMITED = {
 
 def request_error(failed: Failed) -> RequestError:
     """Returns what the caller of a refused command is told."""
-    what = failed.reason.what.format(subject=failed.subject)
+    what = dict(failed.metadata).get("cause") or failed.reason.what.format(subject=failed.subject)
     if failed.name:
         what = f"{failed.name!r}: {what}"
     if failed.reason is Reason.RANGE_TOO_LARGE:

@@ -14,6 +14,7 @@ from kvraft.api.errors import RequestError
 from kvraft.machine.caller import Caller
 from kvraft.machine.results import Answer
 from kvraft.metrics.histogram import Histogram
+from kvraft.node.cells.cells import Cells
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
@@ -38,6 +39,8 @@ class Serving(Protocol):
     """A node that serves clients. `kvraft.node.node.Node` is the real one."""
 
     node_id: NodeId
+    cells: Cells
+    """Ownership and the other cells. `write` and `propose` route by themselves."""
     watches: WatchHub
     """Tells streams what changes."""
     deliveries: DeliveryHub

@@ -17,4 +17,10 @@ Modules:
     convert    conversion between Raft messages and protobuf
     snapshots  sends and receives snapshots as rows
     channels   options and limits of peer connections
+
+Between the cells of a sharded cluster:
+
+    cell_links    outgoing calls
+    cell_service  handlers for incoming calls
+    cell_answers  conversion of command outcomes to and from protobuf
 """

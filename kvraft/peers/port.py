@@ -27,7 +27,9 @@ class PeerPort:
         self._service = _Service()
         self.migration = _Service()
         """The registration target for `MigrationService`, which is served alongside the Raft service."""
-        self._server.add_generic_rpc_handlers((self._service, self.migration))
+        self.cells = _Service()
+        """The same for `CellPeerService`."""
+        self._server.add_generic_rpc_handlers((self._service, self.migration, self.cells))
         self._is_open = False
 
     async def serve(self, service: raft_pb2_grpc.RaftServiceServicer) -> None:

@@ -13,6 +13,7 @@ from kvraft.node.serving import Serving
 from kvraft.rpc.auditing import Auditor
 from kvraft.rpc.auth_service import AuthServicer
 from kvraft.rpc.authority import Authority
+from kvraft.rpc.cell_service import CellServicer
 from kvraft.rpc.client_service import ClientServicer
 from kvraft.rpc.cluster_service import ClusterServicer
 from kvraft.rpc.gate import Gate
@@ -60,7 +61,7 @@ class ClientPort:
             server,
             judge=self.authority.judge,
             audit=Auditor(node),
-            shut=lambda: node.refusal,
+            shut=lambda: node.refusal or node.cells.refusal,
             level=lambda: node.feature_level,
             on_storage_error=node.fail,
         )
@@ -86,6 +87,7 @@ class ClientPort:
             "AdminService": AdminServicer(
                 node, headers, backups_kept=backups_kept, reader_timeout_s=reader_timeout_s
             ),
+            "CellService": CellServicer(node, headers),
             "ClusterService": cluster,
         }
         self._add(server, rooms, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))

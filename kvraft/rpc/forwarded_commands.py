@@ -27,7 +27,8 @@ from kvraft.api.limits import (
     TXN_OPERATIONS_MAX,
     VALUE_BYTES_MAX,
 )
-from kvraft.internal.v1 import command_pb2
+from kvraft.api.shards import SHARDS
+from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.node.expiry import CANDIDATES_MAX
 from kvraft.raft.types import Term
 from kvraft.rpc import lease_requests, renewals
@@ -93,6 +94,8 @@ def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
             lease_requests.check_lease_id("lease_id", command.revoke_lease.lease_id)
         case "user_data":
             user_requests.check_command(command.user_data)
+        case "cell":
+            _check_cell(command.cell)
         case "expire" if not is_inner:
             _check_expire(command.expire, term)
         case "register_client" | "unregister_client" if not is_inner:
@@ -200,6 +203,18 @@ def _check_operation(operation: command_pb2.TxnCommand.Operation, depth: int, co
         case kind:
             raise invalid("txn", f"contains an operation of unsupported type {kind}")
     return counted
+
+
+def _check_cell(command: cell_pb2.CellCommand) -> None:
+    move, entries = command.shard.move, (command.deliver, command.confirm)
+    is_valid = (
+        command.WhichOneof("command") is not None
+        and move.first_shard + move.shard_count <= SHARDS
+        and all(entry.source < SHARDS and entry.destination <= SHARDS for entry in entries)
+        and (not command.HasField("deliver") or command.deliver.effect.WhichOneof("effect") is not None)
+    )
+    if not is_valid:
+        raise invalid("cell", "is empty, or names a shard that does not exist")
 
 
 def _check_ttl(ttl_ms: int) -> None:

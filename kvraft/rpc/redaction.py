@@ -9,7 +9,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import UnaryContext
-from kvraft.v1 import cluster_pb2, message_pb2
+from kvraft.v1 import cell_pb2, cluster_pb2, message_pb2
 
 _PRIVATE_METADATA = ("leader_address", "node_id")
 _GENERIC_MESSAGES = {
@@ -40,6 +40,12 @@ def redact(response: Message, context: UnaryContext) -> None:
             if event.HasField("closed") and event.closed.reason == Reason.NOT_LEADER.name:
                 event.closed.leader_address = ""
                 event.closed.message = Reason.NOT_LEADER.what
+    elif isinstance(response, cell_pb2.GetShardMapResponse):
+        del response.shard_map.moves[:]
+        for node in (node for cell in response.shard_map.cells for node in cell.members):
+            node.peer_address = ""
+        if all(name != FIND_LEADER_HEADER for name, _ in context.invocation_metadata() or ()):
+            response.ClearField("shard_map")
     elif isinstance(response, cluster_pb2.StatusResponse):
         public = cluster_pb2.StatusResponse(
             header=response.header, role=response.role, feature_level=response.feature_level

@@ -6,6 +6,7 @@ Modules:
     preflight          checks addresses and the limit on open files
     identity           determines which member a data directory belongs to
     tls                certificates of the client port and the peer port
+    sharding           connects the node to other cells
     scheduled_backups  periodic backups
     ops                the HTTP endpoint for metrics, probes and debugging
     tracing            OpenTelemetry spans

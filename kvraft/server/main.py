@@ -22,6 +22,7 @@ from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
 from kvraft.config.values import ConfigError
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.node.alarms import name_of
+from kvraft.node.cells import leading as cell_tasks
 from kvraft.node.disk import ThreadedDisk
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.levels import FeatureLevelError
@@ -43,6 +44,7 @@ from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster_service import ClusterServicer
 from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.server import sharding
 from kvraft.server.identity import create_log, new_identity, open_log
 from kvraft.server.ops.readiness import ServingStatus
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
@@ -237,6 +239,7 @@ class _Server:
         self._supervisor = supervisor
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
+        self._cell_links = sharding.connect(config, self._node, tls, peer_port, self._address_book)
         self._disk.start(self._node)
         self._network.start(self._node)
         self._client_server = servers.server(client_limits(config), config.transport)
@@ -333,7 +336,8 @@ class _Server:
         node. Returns the exit code."""
         owner = asyncio.create_task(self._node.own())
         watcher = asyncio.create_task(self._watch())
-        renewer = asyncio.create_task(self._tls.watch(self._network.connect_anew, self._advertised))
+        renewer = asyncio.create_task(self._tls.watch(self._connect_anew, self._advertised))
+        cells = asyncio.create_task(cell_tasks.run(self._node))
         backups = asyncio.create_task(self._back_up())
         media = asyncio.create_task(self._client_port.media.run())
         stop_requested = asyncio.create_task(self._stop_requested.wait())
@@ -350,11 +354,13 @@ class _Server:
             )
             self._supervisor.tell("READY=1")
             self._show()
-            await asyncio.wait((owner, watcher, renewer, stop_requested), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                (owner, watcher, renewer, cells, stop_requested), return_when=asyncio.FIRST_COMPLETED
+            )
             if stop_requested.done():
                 await self._drain(owner)
         finally:
-            await self._close(owner, watcher, renewer, backups, media, stop_requested)
+            await self._close(owner, watcher, renewer, cells, backups, media, stop_requested)
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
 
     async def _back_up(self) -> None:
@@ -389,6 +395,10 @@ class _Server:
                 media=self._client_port.media.keeper,
             )
             self._ops.show(subject)
+
+    def _connect_anew(self) -> None:
+        self._network.connect_anew()
+        self._cell_links.connect_anew()
 
     def _advertised(self) -> MemberAddresses | None:
         member = self._node.members.member(self._node.node_id)
@@ -467,6 +477,7 @@ class _Server:
         for task in (owner, *others):
             task.cancel()
         await self._network.close()
+        await self._cell_links.close()
         results = await asyncio.gather(owner, *others, return_exceptions=True)
         failure = next((e for e in results if isinstance(e, Exception)), None)
         can_flush = self._node.replica.close()

@@ -34,6 +34,8 @@ Modules:
     events, membership_events       events that report changes to a conversation
     history_rows, history           the layout of conversation history, and appending to it
     conversations, read_markers     reading history, unread counts and read receipts
+    history_insertion               a sender's message that arrives from another shard
+    read_receipts                   sharing a read marker with the other participants
     retention                       deletion of history by age and count
     settings                        a user's settings
     push_feed, push_tokens, push_leases   offline devices to notify, their tokens, and workers' leases

@@ -16,7 +16,7 @@ from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import contact_pb2
+from kvraft.v1 import contact_pb2, message_pb2
 
 
 def scope(state: StateReader, user_id: str, blocked: int, other: str) -> contact_pb2.BlockScope | None:
@@ -26,6 +26,12 @@ def scope(state: StateReader, user_id: str, blocked: int, other: str) -> contact
         return None
     row = state.get(keys.blocked_key(user_id, other))
     return None if row is None else contact_pb2.BlockedUser.FromString(row).scope
+
+
+def rejects(state: StateReader, user_id: str, message: message_pb2.Message) -> bool:
+    """Returns whether a user blocks the sender of a direct or group message."""
+    found = scope(state, user_id, 1, message.sender_id)
+    return found == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS if message.group_id else found is not None
 
 
 def is_between(state: StateReader, one: str, other: str) -> bool:

@@ -20,6 +20,7 @@ from google.protobuf.message import DecodeError
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
+from kvraft.machine.cells import shards
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import (
     audit,
@@ -67,10 +68,21 @@ _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
 class StateCheck:
     """The check of one state, which must stay as it is: a view."""
 
-    __slots__ = ("_references", "_rows", "_state", "checked_rows", "findings", "media", "progress")
+    __slots__ = (
+        "_references",
+        "_rows",
+        "_state",
+        "checked_rows",
+        "findings",
+        "is_sharded",
+        "media",
+        "progress",
+    )
 
     def __init__(self, state: StateReader) -> None:
-        self._state = state
+        self._state = shards.served(state, shards.COMPLETE)
+        self.is_sharded = shards.cell(state) is not None
+        """If so, rows of different owners are not compared: they may be in different cells."""
         self._references: Counter[bytes] = Counter()
         """How many entries refer to the body of this row."""
         self.media = media_check.MediaCheck(self)
@@ -110,6 +122,8 @@ class StateCheck:
         for row_key, row in self._state.scan(*keys.OWNED):
             yield
             kind = keys.kind_of_row(row_key)
+            if kind in (keys.RowKind.OUTBOX, keys.RowKind.INBOX):
+                continue
             if kind is keys.RowKind.BODY:
                 self._body(row_key, row)
                 continue
@@ -357,7 +371,7 @@ class _User:
         member = read_row(
             group_pb2.GroupMember.FromString, self._check.state.get(keys.member_key(group_id, self._user_id))
         )
-        if member is None or member.join_revision != joined:
+        if not self._check.is_sharded and (member is None or member.join_revision != joined):
             self._dangling(
                 f"joined group {group_id!r} at revision {joined}, but the group has no matching member"
             )
@@ -400,7 +414,7 @@ class _User:
         state = self._check.state
         if self._user is not None and find_device(self._user, device_id) is None:
             self._dangling(f"has a session of device {device_id!r}, which is not registered")
-        if leases.find(state, session.lease_id) is None:
+        if not self._check.is_sharded and leases.find(state, session.lease_id) is None:
             self._dangling(
                 f"the session of device {device_id!r} uses lease {session.lease_id}, which no longer exists"
             )
@@ -457,7 +471,8 @@ class _Group:
                 member = group_pb2.GroupMember.FromString(row)
                 self._members += 1
                 self._owners += member.role == group_pb2.GROUP_ROLE_OWNER
-                if self._check.state.get(keys.user_group_key(user_id, self._group_id)) is None:
+                listed = self._check.state.get(keys.user_group_key(user_id, self._group_id))
+                if listed is None and not self._check.is_sharded:
                     self._check.found(
                         DANGLING_REFERENCE, self.subject, f"member {user_id!r} has no matching membership row"
                     )

@@ -81,9 +81,10 @@ class Conversation:
     def summary(self) -> history_pb2.Conversation:
         """Returns the conversation as it is listed."""
         last = find_entry(self.state, self.log_place, self.view.last_revision)
-        assert last is not None, f"thread {self.place.thread().hex()} has no last entry"
         summary = history_pb2.Conversation(
-            last_entry=shown(last), unread_count=self.unread_count(), read_revision=self.view.read_revision
+            last_entry=last and shown(last),
+            unread_count=self.unread_count(),
+            read_revision=self.view.read_revision,
         )
         name = self.place.name
         setattr(summary, "group_id" if name.startswith(history_rows.GROUP) else "peer_id", name[1:].decode())

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kvraft.machine.cells import shards
 from kvraft.machine.users import keys
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -16,7 +17,7 @@ from kvraft.storage.interfaces import StateReader
 def until(state: StateReader, clock_ms: int) -> Iterator[tuple[str, str]]:
     """Yields user and device of each queue in which something is due at `clock_ms`, the slot that has waited
     longest first."""
-    for slot_row, _ in state.scan(*keys.due_slot_range(clock_ms)):
+    for slot_row, _ in shards.served(state).scan(*keys.due_slot_range(clock_ms)):
         _, slot = keys.slot_of_due_row(slot_row)
         for row_key, _ in state.scan(*keys.due_range(slot, clock_ms)):
             _, user_id, device_id = keys.queue_of_due_row(row_key)

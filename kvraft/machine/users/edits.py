@@ -7,10 +7,13 @@ user who blocks the sender keeps their copies unchanged, and the response does n
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import work
+from kvraft.machine.cells import outbox
 from kvraft.machine.results import Failed
 from kvraft.machine.users import (
     device_payloads,
@@ -23,7 +26,6 @@ from kvraft.machine.users import (
     sent,
 )
 from kvraft.machine.users.functions import Steps, does
-from kvraft.machine.users.history_rows import Entry, Place
 from kvraft.machine.users.lookups import Device
 from kvraft.machine.users.space import UserSpace
 from kvraft.v1 import message_pb2
@@ -33,13 +35,13 @@ Request = message_pb2.EditMessageRequest | message_pb2.DeleteMessageRequest
 
 @dataclass(frozen=True, slots=True)
 class _Target:
-    """A message, and where it may be stored."""
+    """A message, and the users who may have a copy."""
 
     revision: int
     is_deleted: bool
     record: sent.Record | None
-    devices: list[Device]
-    entries: list[tuple[Place, Entry]]
+    local: list[str]
+    remote: outbox.Remote
 
 
 @does("edit_message")
@@ -53,27 +55,13 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
         return Failed(Reason.MESSAGE_NOT_FOUND)
     given = device_payloads.by_device(request.device_payloads)
     parties = request.user_id, request.sender_id, request.device_id
-    if given and (stale := device_payloads.mismatch(space.state, given, *parties)):
+    if given and (stale := device_payloads.mismatch(space.foreign, given, *parties)):
         return stale
-    yield work.ahead_for_queues(2 * len(target.devices))
-    payload = request.payload
-    payloads = {device: given.get(device, payload) for device in target.devices}
-    is_shared = bool(request.group_id)
-    devices = yield from edit_letters.edit_queued(space, target.revision, payloads, is_shared=is_shared)
-    for log, entry in target.entries:
-        edit_letters.edit_entry(space, log, entry, payload)
-    if target.record is not None:
-        # A blocked sender's edit must get a revision like any other.
-        target.record.rewrite(space, is_deleted=False)
     event.event.edited.message_id, event.event.edited.revision = request.message_id, target.revision
-    if given:
-        for device in devices:
-            yield from events.queue(space, edit_letters.edited(space, event, given[device]), [device])
-    else:
-        yield from events.queue(space, edit_letters.edited(space, event, payload), devices)
-    response = message_pb2.EditMessageResponse()
-    response.edit_time.FromMilliseconds(space.clock_ms)
-    return response
+    event.payload = request.payload
+    event.edit_time.FromMilliseconds(space.clock_ms)
+    yield from _change(space, target, event, given)
+    return message_pb2.EditMessageResponse(edit_time=event.edit_time)
 
 
 @does("delete_message")
@@ -85,16 +73,23 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
         return target
     if target.is_deleted:
         return message_pb2.DeleteMessageResponse(deleted=False)
-    yield work.ahead_for_queues(2 * len(target.devices))
-    devices = yield from edit_letters.delete_queued(space, target.revision, target.devices)
-    for log, entry in target.entries:
-        edit_letters.delete_entry(space, log, entry)
-    if target.record is not None:
-        target.record.rewrite(space, is_deleted=True)
-    media_shares.withdraw(space, request, target.revision)
     event.event.deleted.message_id, event.event.deleted.revision = request.message_id, target.revision
-    yield from events.queue(space, event, devices)
+    yield from _change(space, target, event, {})
+    media_shares.withdraw(space, request, target.revision)
     return message_pb2.DeleteMessageResponse(deleted=True)
+
+
+def _change(
+    space: UserSpace, target: _Target, event: message_pb2.Message, payloads: Mapping[Device, bytes]
+) -> Iterator[int]:
+    yield work.ahead_for_queues(2 * DEVICES_MAX * len(target.local))
+    if target.record is not None:
+        # Also for an edit: that of a blocked sender must get a revision like any other.
+        target.record.rewrite(space, is_deleted=event.event.HasField("deleted"))
+    if event.group_id:
+        edit_letters.change_entry(space, history_rows.group_log(event.group_id), event)
+    yield from edit_letters.change(space, event, target.local, payloads)
+    edit_letters.post(space, event, target.remote, payloads)
 
 
 def _event(space: UserSpace, request: Request) -> message_pb2.Message:
@@ -103,35 +98,24 @@ def _event(space: UserSpace, request: Request) -> message_pb2.Message:
 
 def _locate(space: UserSpace, request: Request, event: message_pb2.Message) -> _Target | Failed:
     sender_id, user_id, group_id = request.sender_id, request.user_id, request.group_id
-    to = lookups.participants(space.state, event)
-    if isinstance(to, Failed):
-        return to
+    if isinstance(failed := lookups.participants(space.state, event, []), Failed):
+        return failed
     record = sent.find(space, user_id, group_id, sender_id, request.message_id)
     if record is not None and request.revision not in (0, record.revision):
         record = None  # the ID was used again
     revision = request.revision if record is None else record.revision
     own_log = history_rows.group_log(group_id) if group_id else history_rows.direct(sender_id, user_id)
-    entries = _entry(space, request, own_log, revision)
-    if record is None and not entries:
+    entry = lookups.sent_entry(space.foreign, own_log, revision, sender_id, request.message_id)
+    if record is None and entry is None:
         return Failed(Reason.MESSAGE_NOT_FOUND)
-    is_deleted = (record is not None and record.is_deleted) or any(
-        entry.kind == history_rows.DELETED for _, entry in entries
-    )
+    is_deleted = bool(record and record.is_deleted) or bool(entry and entry.kind == history_rows.DELETED)
     if group_id:
-        to = [each for each in to if _was_member(space, group_id, each[0], revision)]
-    devices = [(owner_id, each) for owner_id, device_ids, blocks in to if not blocks for each in device_ids]
-    if not group_id and user_id != sender_id:
-        if devices:
-            entries += _entry(space, request, history_rows.direct(user_id, sender_id), revision)
-        devices += lookups.devices_of(space.state, sender_id, request.device_id)
-    return _Target(revision, is_deleted, record, devices, entries)
-
-
-def _was_member(space: UserSpace, group_id: str, user_id: str, revision: int) -> bool:
-    member = groups.member(space.state, group_id, user_id)
-    return member is not None and member.join_revision < revision
-
-
-def _entry(space: UserSpace, request: Request, log: Place, revision: int) -> list[tuple[Place, Entry]]:
-    entry = lookups.sent_entry(space.state, log, revision, request.sender_id, request.message_id)
-    return [] if entry is None else [(log, entry)]
+        user_ids = [
+            each.user_id for each in groups.members(space.state, group_id) if each.join_revision < revision
+        ]
+    else:
+        user_ids = list(dict.fromkeys((user_id, sender_id)))
+    local, remote = outbox.split(space, group_id or user_id, user_ids)
+    if outbox.is_full(space, group_id or user_id, remote):
+        return Failed(Reason.OUTBOX_FULL)
+    return _Target(revision, is_deleted, record, local, remote)

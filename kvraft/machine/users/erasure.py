@@ -10,8 +10,6 @@ group's, and contacts and blocks that name the user.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
@@ -22,8 +20,6 @@ from kvraft.machine.users import (
     groups,
     history_rows,
     keys,
-    letters,
-    lookups,
     media,
     membership_events,
     push_tokens,
@@ -36,7 +32,7 @@ from kvraft.machine.users.functions import Steps, does
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import ROW_WORK, SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import admin_pb2, message_pb2, user_data_pb2
+from kvraft.v1 import admin_pb2, user_data_pb2
 
 _FEW_ROWS = 100
 """What every user has, and devices with their sessions."""
@@ -62,7 +58,8 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         sessions.end(space, user_id, device.device_id, SessionEnd.REMOVED)
         yield from queues.remove(space, user_id, device.device_id)
     for group_id in list(groups.of_user(space.state, user_id)):
-        yield from _leave(space, user_id, group_id)
+        join_revision = int.from_bytes(space.get(keys.user_group_key(user_id, group_id)) or b"")
+        yield from membership_events.erased(space, user_id, group_id, join_revision)
         yield 0
     yield from retention.cancel_timers(space, user_id)
     yield from media.erase(space, user_id)
@@ -78,15 +75,6 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None
     return admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
-
-
-def _leave(space: UserSpace, user_id: str, group_id: str) -> Iterator[int]:
-    new_owner_id = letters.erased(space, user_id, group_id)
-    if (group := lookups.group(space.state, group_id)) is not None:
-        change = membership_events.Change(
-            change=message_pb2.MEMBERSHIP_CHANGE_LEFT, user_ids=[user_id], new_owner_id=new_owner_id
-        )
-        yield from membership_events.announce(space, group, "", change)
 
 
 def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:

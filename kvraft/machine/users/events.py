@@ -31,13 +31,18 @@ def new(space: UserSpace, sender_id: str, device_id: str, user_id: str, group_id
     return message
 
 
+def size_of(message: message_pb2.Message) -> int:
+    """Like `queues.size_of`. A member list counts too: receive windows and pages are bounded by this size."""
+    return queues.size_of(outgoing(message)) + sum(
+        len(each.encode()) for each in message.event.membership.user_ids
+    )
+
+
 def queue(
     space: UserSpace, message: message_pb2.Message, devices: Sequence[Device], collapse_key: str = ""
 ) -> Iterator[int]:
     """Queues an event for distinct devices, in steps (`functions.Steps`)."""
-    event = outgoing(message)
-    # The member list counts too: receive windows and pages are bounded by this size.
-    size_bytes = queues.size_of(event) + sum(len(each.encode()) for each in message.event.membership.user_ids)
+    event, size_bytes = outgoing(message), size_of(message)
     accepting: list[OpenQueue] = []
     for first in range(0, len(devices), letters.BATCH_SIZE):
         opened = [OpenQueue(space, *device) for device in devices[first : first + letters.BATCH_SIZE]]

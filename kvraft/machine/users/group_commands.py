@@ -171,9 +171,10 @@ def _add(space: UserSpace, group_id: str, user_ids: Iterable[str], role: group_p
 
 
 def _remove(space: UserSpace, group_id: str, leaving: Iterable[group_pb2.GroupMember]) -> None:
-    for member in leaving:
-        groups.delete_member(space, group_id, member.user_id)
-        letters.left(space, group_id, member)
+    user_ids = [member.user_id for member in leaving]
+    for user_id in user_ids:
+        groups.delete_member(space, group_id, user_id)
+    letters.left(space, group_id, user_ids)
 
 
 def _permitted(

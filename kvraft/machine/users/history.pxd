@@ -7,5 +7,5 @@ from kvraft.machine.users.space cimport UserSpace
 cpdef add_direct(UserSpace space, str user_id, str peer_id, bytes message, bint is_own)
 @cython.locals(place=Place, view=Thread)
 cpdef show(UserSpace space, str user_id, str group_id, Thread log, bint is_own)
-cdef _move_to_front(UserSpace space, Place place, Thread view)
+cpdef move_to_front(UserSpace space, Place place, Thread view)
 cdef _append(UserSpace space, Place place, Thread log, tuple limits, kind, bytes message)

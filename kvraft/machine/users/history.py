@@ -34,7 +34,7 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, message: bytes, is_
     row_key = place.thread()
     previous = space.get(row_key)
     thread = Thread() if previous is None else decode_thread(previous)
-    _move_to_front(space, place, thread)
+    move_to_front(space, place, thread)
     _append(space, place, thread, retention.of_user(user), MESSAGE, message)
     if is_own:
         thread.seen_number = thread.last_number
@@ -59,24 +59,28 @@ def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: boo
     if previous is None:
         view.due_ms = space.clock_ms + retention.VIEW_CHECK_MS
         timers.put(space, view.due_ms, TIMER, place.thread())
-    _move_to_front(space, place, view)
+    move_to_front(space, place, view)
     before = log.last_number - 1
     if view.last_revision <= log.floor_revision():
         # Nothing that the view showed is left, and its numbers may be those of an earlier log.
         view.seen_number = view.after_number = before
-        view.after_revision = space.revision - 1
+        view.after_revision = log.last_revision - 1
     elif view.last_number != before:
         space.put(place.key(SPAN, view.last_revision), current_span(view).encode(), None)
-        view.after_number, view.after_revision = before, space.revision - 1
-    view.last_number, view.last_revision = log.last_number, space.revision
+        view.after_number, view.after_revision = before, log.last_revision - 1
+    view.last_number, view.last_revision = log.last_number, log.last_revision
+    if log.last_revision != space.revision:
+        view.active_revision = space.revision
     if is_own:
         view.seen_number = log.last_number
     space.put(place.thread(), view.encode(), previous)
 
 
-def _move_to_front(space: UserSpace, place: Place, view: Thread) -> None:
+def move_to_front(space: UserSpace, place: Place, view: Thread) -> None:
+    """Lists a conversation at the command's revision, which the caller records in the view."""
     if view.last_revision:
-        space.delete(place.activity(view.last_revision), keys.NO_ROW)
+        space.delete(place.activity(view.listed_revision()), keys.NO_ROW)
+    view.active_revision = 0
     space.put(place.activity(space.revision), keys.NO_ROW, None)
 
 

@@ -33,7 +33,9 @@ class HistoryCheck:
         if tag == history_rows.ACTIVITY:
             place = Place(self._owner, name[8:])
             thread = self._report.state.get(place.thread())
-            if thread is None or history_rows.decode_thread(thread).last_revision != int.from_bytes(name[:8]):
+            if thread is None or history_rows.decode_thread(thread).listed_revision() != int.from_bytes(
+                name[:8]
+            ):
                 self._found(MISPLACED_INDEX, place, "is listed at a revision that is not its last")
         elif tag == history_rows.ROWS:
             name, _, tail = name.partition(b"\0")
@@ -53,7 +55,7 @@ class HistoryCheck:
         state = self._report.state
         if state.get(timers.key(thread.due_ms, history_rows.TIMER, place.thread())) is None:
             self._found(MISPLACED_INDEX, place, "has no retention timer")
-        if place.name and state.get(place.activity(thread.last_revision)) is None:
+        if place.name and state.get(place.activity(thread.listed_revision())) is None:
             self._found(MISPLACED_INDEX, place, "is missing from the conversation list")
         if not place.name.startswith(GROUP):
             last_key = place.key(ENTRY, thread.last_revision)

@@ -5,8 +5,9 @@ cdef Py_ssize_t _THREAD_BYTES
 @cython.final
 cdef class Thread:
     cdef public object last_number, last_revision, due_ms, trimmed_revision, seen_number, read_revision
-    cdef public object floor_number, cleared_revision, after_number, after_revision
+    cdef public object floor_number, cleared_revision, after_number, after_revision, active_revision
 
+    cpdef listed_revision(self)
     cpdef floor_revision(self)
     cpdef bytes encode(self)
 

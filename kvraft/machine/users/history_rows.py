@@ -32,7 +32,7 @@ MESSAGE, EVENT, DELETED = range(3)
 """Kinds of entries."""
 
 # Little-endian, with the fields that are usually 0 last: trailing zeros are omitted.
-_THREAD = struct.Struct("<10Q")
+_THREAD = struct.Struct("<11Q")
 _THREAD_BYTES = _THREAD.size
 _ENTRY = struct.Struct("<QQB")
 _SPAN = struct.Struct("<4Q")
@@ -60,6 +60,12 @@ class Thread:
     after_number: int = 0
     after_revision: int = 0
     """View: the start of its current span."""
+    active_revision: int = 0
+    """View: its position in the conversation list, if its last entry came from another shard."""
+
+    def listed_revision(self) -> int:
+        """Returns the position of a view in the conversation list."""
+        return self.active_revision or self.last_revision
 
     def floor_revision(self) -> int:
         """Returns the revision up to which the entries of a log are no longer visible."""
@@ -78,15 +84,15 @@ class Thread:
             self.cleared_revision,
             self.after_number,
             self.after_revision,
+            self.active_revision,
         ).rstrip(b"\0")
 
 
 def decode_thread(row: bytes) -> Thread:
     """Decodes a row. Raises struct.error."""
-    last, revision, due, trimmed, seen, read, floor, cleared, after, after_revision = _THREAD.unpack(
-        row.ljust(_THREAD_BYTES, b"\0")
-    )
-    return Thread(last, revision, due, trimmed, seen, read, floor, cleared, after, after_revision)
+    padded = row.ljust(_THREAD_BYTES, b"\0")
+    last, revision, due, trimmed, seen, read, floor, cleared, after, start, active = _THREAD.unpack(padded)
+    return Thread(last, revision, due, trimmed, seen, read, floor, cleared, after, start, active)
 
 
 class Span(NamedTuple):

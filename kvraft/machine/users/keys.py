@@ -44,11 +44,8 @@
 `history_rows`, `push_feed` and `timers` define further tags of a user, the kind 07 and the spaces 0d and 0e.
 Ids are UTF-8 without control characters, so a zero byte ends them and their order is that of the rows.
 
-Everything that belongs to the owners of a slot lies in ranges of that slot, and nothing of one owner lies
-among the rows of another: so a part of the slots can be given to another cluster, as contiguous ranges of
-rows, without writing a row anew. The spaces 08 and 0a to 0c belong to no slot. The first holds what several
-owners share; 0a and 0b say in which slots to look, and can be made again from those. Left free for what
-clusters will have to know of each other: the space 09, and the kinds 05 and 06 in each slot.
+Everything that belongs to the owners of a slot lies in ranges of that slot, so that it can move to another
+cell (`kvraft.machine.cells`). The spaces 07, 08 and 0a to 0f belong to no slot.
 """
 
 from __future__ import annotations
@@ -100,6 +97,8 @@ class RowKind(IntEnum):
     GROUP = _GROUP[0]
     BODY = _BODY[0]
     LEASE_SESSION = _LEASE_SESSION[0]
+    OUTBOX = 5
+    INBOX = 6
     GROUP_HISTORY = 7
 
 

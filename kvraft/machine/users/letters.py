@@ -5,29 +5,31 @@ it has for others goes through here: messages to the members of a group, receipt
 that they are in a group or no longer, word to the groups of a user who is erased, a sender's copies, and
 updates to the history of other participants. `events`, `edit_letters` and `media_shares` hold more.
 
-All of them lie in the same state, so a letter is delivered at once, as a part of the command, whose answer
-can tell what became of it. If an owner lay in another Raft group, this is where a letter to it would leave.
-(A message to a single user goes the same way, and never leaves: the command belongs to its recipient.)
+For an owner in the same cell, the effect is a part of the command. For any other it is posted to the
+cross-shard outbox, and `cells.inbox` applies it there. A message to a single user never leaves: the command
+belongs to its recipient.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Sequence
 
 from kvraft.api.limits import GROUPS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import features, work
+from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users import blocks, bodies, collapse_keys, groups, history, history_rows, keys
+from kvraft.machine.users import blocks, bodies, collapse_keys, groups, history, keys, lookups
+from kvraft.machine.users.history_rows import Thread
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow
 from kvraft.machine.users.queues import size_of
 from kvraft.machine.users.recipients import Recipient, recipients
 from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
-from kvraft.v1 import group_pb2
 
 BATCH_SIZE = 32
 """Members or queues that a group message handles between two chances to pause."""
@@ -50,11 +52,19 @@ def address(space: UserSpace, message: Outgoing, size_bytes: int) -> Addressed |
     return to if isinstance(to, Failed) else _open(space, to[0], size_bytes)
 
 
+def split_members(space: UserSpace, group_id: str) -> tuple[list[str] | None, outbox.Remote]:
+    """Returns the members of a group that are local (None: all, as the cluster is not sharded), and the
+    others."""
+    if space.shards is None:
+        return None, {}
+    return outbox.split(space, group_id, groups.member_ids(space.state, group_id))
+
+
 def address_group(
-    space: UserSpace, message: Outgoing, size_bytes: int
+    space: UserSpace, message: Outgoing, size_bytes: int, member_ids: list[str] | None
 ) -> Generator[int, None, Addressed | Failed]:
     """Opens the queues of a group's members, in steps (`functions.Steps`)."""
-    to = recipients(space.state, message)
+    to = recipients(space.state, message, member_ids)
     if isinstance(to, Failed):
         return to
     yield work.ahead_for_queues(sum(len(device_ids) for _, device_ids, _ in to))
@@ -128,17 +138,37 @@ def enqueue(entry: EntryRow, into: list[OpenQueue], due_ms: int = 0) -> list[int
     return seqs
 
 
+def post_message(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
+    space: UserSpace,
+    source_id: str,
+    remote: outbox.Remote,
+    message: bytes,
+    order: Effect.Enqueue,
+    log: Thread | None = None,
+) -> None:
+    """Posts a message for the queues of users in other shards. `log` is the group's, if it keeps it."""
+    if log is not None:
+        order.log_number, order.log_floor_revision = log.last_number, log.floor_revision()
+    outbox.post(space, source_id, remote, Effect(message=message, enqueue=order))
+
+
 def copy_to_sender(
     space: UserSpace, message: Outgoing, device_id: str, times: tuple[int, int], collapse_key: str
 ) -> None:
-    """Queues a copy of a direct message for another device of its sender, if the queue has room."""
-    queue = OpenQueue(space, message.sender_id, device_id)
-    if queue.has_room(size_of(message)):
-        # The same key to different recipients must not collapse in this queue.
-        own_key = collapse_key and collapse_keys.internal("copy", message.user_id, collapse_key)
-        entry = new_entry(space, message, 1, times, own_key)
-        entry.request_receipt = False
-        enqueue(entry, [queue], times[0])
+    """Queues a copy of a direct message for one or, if `device_id` is empty, all other devices of its sender.
+    A full queue is skipped."""
+    # The same key to different recipients must not collapse in this queue.
+    own_key = collapse_key and collapse_keys.internal("copy", message.user_id, collapse_key)
+    if not outbox.is_local(space, message.user_id, message.sender_id):
+        order = Effect.Enqueue(due_ms=times[0], expire_ms=times[1], collapse_key=own_key, device_id=device_id)
+        post_message(space, message.user_id, outbox.to(message.sender_id), message.encoded, order)
+        return
+    for device in lookups.devices_of(space.state, message.sender_id, message.sender_device_id):
+        queue = OpenQueue(space, device[0], device[1])
+        if device_id in ("", device[1]) and queue.has_room(size_of(message)):
+            entry = new_entry(space, message, 1, times, own_key)
+            entry.request_receipt = False
+            enqueue(entry, [queue], times[0])
 
 
 # --- history --------------------------------------------------------------------------------------
@@ -146,26 +176,23 @@ def copy_to_sender(
 
 def keep_for_sender(space: UserSpace, message: Outgoing) -> None:
     """Appends a direct message to its sender's side of the conversation."""
-    history.add_direct(space, message.sender_id, message.user_id, message.encoded, True)
+    if outbox.is_local(space, message.user_id, message.sender_id):
+        history.add_direct(space, message.sender_id, message.user_id, message.encoded, True)
+    else:
+        effect = Effect(message=message.encoded, keep_for_sender=True)
+        outbox.post(space, message.user_id, outbox.to(message.sender_id), effect)
 
 
 def keep_in_group(  # noqa: PLR0917 - all but the last are required
     space: UserSpace, group_id: str, user_ids: Sequence[str], kind: int, message: bytes, sender_id: str = ""
-) -> Iterator[int]:
+) -> Generator[int, None, Thread]:
     """Appends an entry to a group's log and shows it to these users, in steps (`functions.Steps`)."""
     log = history.add_to_group(space, group_id, kind, message)
     for first in range(0, len(user_ids), BATCH_SIZE):
         for user_id in user_ids[first : first + BATCH_SIZE]:
             history.show(space, user_id, group_id, log, user_id == sender_id)
         yield 0
-
-
-def share_marker(space: UserSpace, user_id: str, peer_id: str, group_id: str, revision: int) -> None:
-    """Stores a user's read marker with the log of a group, or of their peer if it exists."""
-    log = history_rows.group_log(group_id) if group_id else history_rows.direct(peer_id, user_id)
-    if space.get(log.thread()) is not None:
-        row_key = log.marker(user_id)
-        space.put(row_key, revision.to_bytes(8), space.get(row_key))
+    return log
 
 
 # --- memberships ----------------------------------------------------------------------------------
@@ -176,9 +203,9 @@ def joined(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: s
     many, none. Returns those who joined: users who have blocked `actor_id` are left out, after the same
     checks as the others, so that no error depends on a block."""
     checks_blocks = bool(actor_id) and space.level >= features.BLOCKED_INVITATIONS
-    users = {}
+    users = []
     for user_id in user_ids:
-        found = find_user(space.state, user_id)
+        found = find_user(space.foreign, user_id)
         if found is None:
             return Failed(Reason.USER_NOT_FOUND, name=user_id)
         if found[0].groups >= GROUPS_MAX:
@@ -186,25 +213,45 @@ def joined(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: s
         if (
             checks_blocks
             and user_id != actor_id
-            and blocks.scope(space.state, user_id, found[0].blocked, actor_id) is not None
+            and blocks.scope(space.foreign, user_id, found[0].blocked, actor_id) is not None
         ):
             continue
-        users[user_id] = found
-    for user_id, (user, previous) in users.items():
-        user.groups += 1
+        users.append(user_id)
+    local, remote = outbox.split(space, group_id, users)
+    for user_id in local:
+        add_membership(space, user_id, group_id, space.revision)
+    outbox.post(space, group_id, remote, Effect(joined=group_id))
+    return users
+
+
+def left(space: UserSpace, group_id: str, user_ids: list[str]) -> None:
+    """Tells users that their membership has ended."""
+    local, remote = outbox.split(space, group_id, user_ids)
+    for user_id in local:
+        remove_membership(space, user_id, group_id)
+    outbox.post(space, group_id, remote, Effect(left=group_id))
+
+
+def add_membership(space: UserSpace, user_id: str, group_id: str, revision: int) -> bool:
+    """Lists a group among a user's. Returns False if the user has been erased."""
+    found, row_key = find_user(space.state, user_id), keys.user_group_key(user_id, group_id)
+    if found is not None:
+        user, previous = found
+        listed = space.get(row_key)
+        user.groups += listed is None
         space.put(keys.user_key(user_id), user.SerializeToString(deterministic=True), previous)
-        space.put(keys.user_group_key(user_id, group_id), _JOINED.pack(space.revision), None)
-    return list(users)
+        space.put(row_key, _JOINED.pack(revision), listed)
+    return found is not None
 
 
-def left(space: UserSpace, group_id: str, member: group_pb2.GroupMember) -> None:
-    """Tells a user that their membership has ended."""
-    found = find_user(space.state, member.user_id)
-    assert found is not None, f"user {member.user_id!r} is in group {group_id!r}, but not there"
-    user, previous = found
-    user.groups -= 1
-    space.put(keys.user_key(member.user_id), user.SerializeToString(deterministic=True), previous)
-    space.delete(keys.user_group_key(member.user_id, group_id), _JOINED.pack(member.join_revision))
+def remove_membership(space: UserSpace, user_id: str, group_id: str) -> None:
+    """Removes a group from a user's, unless the user has been erased in the meantime."""
+    found, row_key = find_user(space.state, user_id), keys.user_group_key(user_id, group_id)
+    if found is not None and (listed := space.get(row_key)) is not None:
+        user, previous = found
+        user.groups -= 1
+        space.put(keys.user_key(user_id), user.SerializeToString(deterministic=True), previous)
+        space.delete(row_key, listed)
 
 
 def erased(space: UserSpace, user_id: str, group_id: str) -> str:

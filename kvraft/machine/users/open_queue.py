@@ -79,7 +79,7 @@ class OpenQueue:
     def schedule(self, entry: EntryRow, encoded: bytes, due_ms: int) -> None:
         """Keeps a message until it is due."""
         row = self.row
-        self._space.put(keys.scheduled_key(self.key, due_ms, entry.revision), encoded, None)
+        self._space.put(keys.scheduled_key(self.key, due_ms, self._space.revision), encoded, None)
         row.scheduled += 1
         row.scheduled_bytes += entry.size_bytes
         self._look_at(due_ms)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine.cells import shards
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users import keys, timers
 from kvraft.machine.users.space import UserSpace
@@ -52,7 +53,7 @@ def of_user(state: StateReader, user_id: str) -> Iterator[tuple[str, row_pb2.Pus
 
 def ready(state: StateReader) -> Iterator[tuple[int, str, str]]:
     """Yields the entries that can be leased, oldest first: since when, user and device."""
-    for row_key, _ in state.scan(*READY):
+    for row_key, _ in shards.served(state).scan(*READY):
         user_id, _, device_id = row_key[_DEVICE_AT:].decode().partition("\0")
         yield int.from_bytes(row_key[len(_READY) : _DEVICE_AT]), user_id, device_id
 

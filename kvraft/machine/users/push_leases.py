@@ -5,6 +5,8 @@ from __future__ import annotations
 from itertools import islice
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX
+from kvraft.api.shards import shard_of
+from kvraft.machine.cells import shards
 from kvraft.machine.users import keys, push_feed, push_tokens, queues
 from kvraft.machine.users.functions import PLAIN_WORK, Steps, does
 from kvraft.machine.users.open_queue import OpenQueue
@@ -67,6 +69,8 @@ def acknowledge(
     """Applies the results whose lease is current."""
     acknowledged = 0
     for result in request.results:
+        if space.shards is not None and space.shards[shard_of(result.user_id)] not in shards.SERVED:
+            continue
         push = OpenPush(space, result.user_id, result.device_id)
         if not result.lease_revision or push.row.lease_revision != result.lease_revision:
             continue

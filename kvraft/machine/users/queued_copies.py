@@ -1,6 +1,7 @@
 """Finding, replacing and removing the copy of a message in a queue, by the revision that accepted it.
 
-Entries are in revision order, except for scheduled and redriven messages, which join the queue late. A binary
+Entries are in revision order, except for scheduled and redriven messages and those from other cells,
+which join the queue late. A binary
 search is therefore tried first, and a linear one only within the budget of the command.
 """
 
@@ -80,8 +81,9 @@ class Copy:
 class Search:
     """The search of one command for the copies of one message."""
 
-    def __init__(self, space: UserSpace, revision: int) -> None:
+    def __init__(self, space: UserSpace, revision: int, sender_id: str, message_id: str) -> None:
         self._space = space
+        self._name = sender_id, message_id
         self._revision = revision
         self._rows_left = SCANNED_ROWS_MAX
 
@@ -111,14 +113,20 @@ class Search:
             elif entry.revision < self._revision:
                 low = found[0] + 1
             else:
-                return Copy(queue, keys.entry_key(queue.key, found[0]), found[1], entry)
+                copy = Copy(queue, keys.entry_key(queue.key, found[0]), found[1], entry)
+                return copy if self._is_wanted(entry) else None
         return None
+
+    def _is_wanted(self, entry: EntryRow) -> bool:
+        """Messages from different cells can have the same revision."""
+        message = queues.message_of(self._space.state, entry)
+        return (message.sender_id, message.message_id) == self._name
 
     def _scan(self, queue: OpenQueue, bounds: tuple[bytes, bytes]) -> Copy | None:
         for row_key, row in islice(self._space.state.scan(*bounds), self._rows_left):
             self._rows_left -= 1
             self._space.looked_at += 1
             entry = EntryRow.decode(row)
-            if entry.revision == self._revision:
+            if entry.revision == self._revision and self._is_wanted(entry):
                 return Copy(queue, row_key, row, entry)
         return None

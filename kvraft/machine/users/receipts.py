@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvraft.internal.v1.cell_pb2 import Effect
+from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users import letters, queues
@@ -40,6 +42,12 @@ def send(space: UserSpace, user_id: str, device_id: str, wanted: Mapping[str, li
 
 
 def _queue(space: UserSpace, message: Outgoing) -> None:
+    if not outbox.is_local(space, message.sender_id, message.user_id):
+        if not outbox.is_full(space, message.sender_id, to := outbox.to(message.user_id)):
+            letters.post_message(
+                space, message.sender_id, to, message.encoded, Effect.Enqueue(honors_blocks=True)
+            )
+        return
     size_bytes = queues.size_of(message)
     addressed = letters.address(space, message, size_bytes)
     if not isinstance(addressed, Failed) and (accepting := addressed[0]):

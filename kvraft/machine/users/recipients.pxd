@@ -1,1 +1,1 @@
-cpdef recipients(state, message)
+cpdef recipients(state, message, member_ids=*)

@@ -20,10 +20,13 @@ Recipient = tuple[str, tuple[str, ...], bool]
 """A user to whom a message is addressed, their devices, and whether they do not want it."""
 
 
-def recipients(state: StateReader, message: Outgoing | message_pb2.Message) -> list[Recipient] | Failed:
-    """Returns to whom a message is addressed, members of a group by their ids."""
+def recipients(
+    state: StateReader, message: Outgoing | message_pb2.Message, member_ids: list[str] | None = None
+) -> list[Recipient] | Failed:
+    """Returns to whom a message is addressed, members of a group by their ids. In a sharded cluster,
+    `member_ids` selects the members whose rows are in this state."""
     if message.group_id:
-        return _members(state, message.group_id, message.sender_id, message.sender_device_id)
+        return _members(state, message.group_id, message.sender_id, message.sender_device_id, member_ids)
     user_id = message.user_id
     row = state.get(keys.user_key(user_id))
     if row is None:
@@ -34,15 +37,17 @@ def recipients(state: StateReader, message: Outgoing | message_pb2.Message) -> l
 
 
 def _members(
-    state: StateReader, group_id: str, sender_id: str, sender_device_id: str
+    state: StateReader, group_id: str, sender_id: str, sender_device_id: str, member_ids: list[str] | None
 ) -> list[Recipient] | Failed:
     if groups.find(state, group_id) is None:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
     if groups.member(state, group_id, sender_id) is None:
         return Failed(Reason.NOT_MEMBER, name=sender_id)
     found: list[Recipient] = []
-    for user_id in groups.member_ids(state, group_id):
+    for user_id in groups.member_ids(state, group_id) if member_ids is None else member_ids:
         row = state.get(keys.user_key(user_id))
+        if row is None and member_ids is not None:
+            continue  # erased, which the group has yet to learn
         assert row is not None, f"a member of group {group_id!r} is no user"
         device_ids, blocked = _read(row)
         if user_id == sender_id:

@@ -101,7 +101,7 @@ def _expire(space: UserSpace, row_key: bytes) -> None:
         _store(space, place, thread, due_ms, previous)
         return
     if place.name:
-        space.delete(place.activity(thread.last_revision), keys.NO_ROW)
+        space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
     for marker_key, marker in list(space.state.scan(*place.all(history_rows.MARKER))):
         space.delete(marker_key, marker)
     space.delete(row_key, previous)

@@ -14,7 +14,9 @@ from itertools import islice
 
 from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1 import row_pb2
+from kvraft.internal.v1.cell_pb2 import Effect, RowsCommand
 from kvraft.machine import features
+from kvraft.machine.cells import outbox
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users import keys
 from kvraft.machine.users.rows import find_device, find_user
@@ -87,25 +89,58 @@ def record(space: UserSpace, user_id: str, times_ms: Mapping[str, int]) -> None:
     oldest_ms = max(0, space.clock_ms - RETENTION_MS)
     if max(times_ms.values()) <= oldest_ms:
         return
-    user = digest(user_id)
-    previous = space.get(keys.REVOCATION + user)
-    old = row_pb2.RevocationRow.FromString(previous or b"")
-    merged = {user: old.user_time_ms} | {each.digest: each.time_ms for each in old.devices}
+    given = row_pb2.RevocationRow(revision=space.revision, user_time_ms=times_ms.get("", 0))
     for device_id, time_ms in times_ms.items():
-        name = digest(user_id, device_id)
-        merged[name] = max(time_ms, merged.get(name, 0))
-    user_ms = merged.pop(user)
+        if device_id:
+            given.devices.add(digest=digest(user_id, device_id), time_ms=time_ms)
+    stored = _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
+    if not outbox.is_home(space, user_id):
+        rows = RowsCommand(rows=[{"key": digest(user_id), "value": stored}])
+        outbox.post(space, user_id, outbox.TO_HOME, Effect(revocations=rows))
+
+
+def merge(space: UserSpace, user: bytes, given: row_pb2.RevocationRow) -> None:
+    """Merges another cell's record of the user with this digest."""
+    old = row_pb2.RevocationRow.FromString(space.get(keys.REVOCATION + user) or b"")
+    new = _merged(space, old, given)
+    is_current = (
+        max(new.user_time_ms, *(each.time_ms for each in new.devices), 0) > space.clock_ms - RETENTION_MS
+    )
+    if is_current and (new.revision, new.user_time_ms, new.devices) != (
+        old.revision,
+        old.user_time_ms,
+        old.devices,
+    ):
+        space.advance_to(new.revision)
+        _store(space, user, new)
+
+
+def _merged(
+    space: UserSpace, old: row_pb2.RevocationRow, given: row_pb2.RevocationRow
+) -> row_pb2.RevocationRow:
+    oldest_ms, user_ms = max(0, space.clock_ms - RETENTION_MS), max(old.user_time_ms, given.user_time_ms)
+    merged: dict[bytes, int] = {}
+    for each in (*old.devices, *given.devices):
+        merged[each.digest] = max(each.time_ms, merged.get(each.digest, 0))
     devices = sorted((time_ms, name) for name, time_ms in merged.items() if time_ms > max(user_ms, oldest_ms))
     if len(devices) > DEVICES_MAX:
         user_ms = devices[-DEVICES_MAX - 1][0]
-    new = row_pb2.RevocationRow(revision=space.revision, write_time_ms=space.clock_ms, user_time_ms=user_ms)
+    revision = max(old.revision, given.revision)
+    new = row_pb2.RevocationRow(revision=revision, write_time_ms=space.clock_ms, user_time_ms=user_ms)
     for time_ms, name in devices[-DEVICES_MAX:]:
         new.devices.add(digest=name, time_ms=time_ms)
     space.looked_at += len(devices)
+    return new
+
+
+def _store(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
+    space.touched.cells = space.shards is not None
+    previous, row = space.get(keys.REVOCATION + user), new.SerializeToString(deterministic=True)
     if previous is not None:
-        space.delete(_index_key(old.write_time_ms, user), keys.NO_ROW)
+        space.delete(_index_key(row_pb2.RevocationRow.FromString(previous).write_time_ms, user), keys.NO_ROW)
     space.put(_index_key(space.clock_ms, user), keys.NO_ROW, None)
-    space.put(keys.REVOCATION + user, new.SerializeToString(deterministic=True), previous)
+    space.put(keys.REVOCATION + user, row, previous)
+    return row
 
 
 def after_restore(space: UserSpace) -> None:

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import Effect
+from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
@@ -78,6 +80,8 @@ def send_plain(space: UserSpace, message: Outgoing) -> SendResult | Failed:
 def _send_to_user(
     space: UserSpace, message: Outgoing, memory: Memory, times: _Times, collapse_key: str
 ) -> SendResult | Failed:
+    if space.shards is not None and (refused := _prepare_for_sender(space, message)) is not None:
+        return refused
     size_bytes = queues.size_of(message)
     addressed = letters.address(space, message, size_bytes)
     if isinstance(addressed, Failed):
@@ -98,8 +102,7 @@ def _send_to_user(
     for queue in full:
         result.add_device(queue.device_id, None)
     if message.copy_to_sender and message.sender_id != message.user_id:
-        for _, device_id in lookups.devices_of(space.state, message.sender_id, message.sender_device_id):
-            letters.copy_to_sender(space, message, device_id, times, collapse_key)
+        letters.copy_to_sender(space, message, "", times, collapse_key)
     if message.keep_history:
         _keep(space, message, blocking > 0)
     if message.media is not None:
@@ -121,10 +124,11 @@ def _send_to_devices(
         return to
     user_id, device_ids, is_blocking = to[0]
     stale = device_payloads.mismatch(
-        space.state, payloads, user_id, message.sender_id, message.sender_device_id
+        space.foreign, payloads, user_id, message.sender_id, message.sender_device_id
     )
-    if stale is not None:
-        return stale
+    message.copy_to_sender = True
+    if refused := stale or (space.shards and _prepare_for_sender(space, message)):
+        return refused
     copies = {device: device_payloads.with_payload(message, payload) for device, payload in payloads.items()}
     opened = [OpenQueue(space, user_id, device_id) for device_id in device_ids]
     accepting = [each for each in opened if each.has_room(queues.size_of(copies[user_id, each.device_id]))]
@@ -146,6 +150,16 @@ def _send_to_devices(
     return result
 
 
+def _prepare_for_sender(space: UserSpace, message: Outgoing) -> Failed | None:
+    """In a sharded cluster, checks that the sender's copies can be posted, and chooses the revision."""
+    if message.keep_history and space.revision % 2 != (message.sender_id < message.user_id):
+        # The two directions of a conversation are accepted by different cells, and must not share a revision.
+        space.advance_to(space.revision + 1)
+    has_copies = message.keep_history or message.copy_to_sender
+    is_full = has_copies and outbox.is_full(space, message.user_id, outbox.to(message.sender_id))
+    return Failed(Reason.OUTBOX_FULL) if is_full else None
+
+
 def _keep(space: UserSpace, message: Outgoing, is_blocked: bool) -> None:
     """Appends a direct message to both sides of its conversation. A blocked sender keeps theirs."""
     if not is_blocked and message.sender_id != message.user_id:
@@ -158,27 +172,36 @@ def _send_to_group(
 ) -> Steps:
     """Queues a message for a group in steps: a large one has thousands of queues."""
     size_bytes = queues.size_of(message)
-    addressed = yield from letters.address_group(space, message, size_bytes)
+    local, remote = letters.split_members(space, message.group_id)
+    addressed = yield from letters.address_group(space, message, size_bytes, local)
     if isinstance(addressed, Failed):
         return addressed
     accepting, full, blocking = addressed
-    if full and not accepting and not blocking:
+    if outbox.is_full(space, message.group_id, remote):
+        return Failed(Reason.OUTBOX_FULL)
+    if full and not accepting and not blocking and not remote:
         return Failed(Reason.QUEUE_FULL)
+    outcome = _SCHEDULED if times[0] else _QUEUED
     if accepting:
-        outcome = _SCHEDULED if times[0] else _QUEUED
         entry = letters.new_entry(space, message, len(accepting), times, collapse_key)
         for first in range(0, len(accepting), letters.BATCH_SIZE):
             letters.enqueue(entry, accepting[first : first + letters.BATCH_SIZE], times[0])
             yield letters.BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
-    else:
+    elif not remote:
         outcome = _BLOCKED if blocking else _NO_RECIPIENTS
+    log = None
     if message.keep_history:
-        to = lookups.participants(space.state, message)
+        to = lookups.participants(space.state, message, local)
         assert not isinstance(to, Failed), to
         readers = [user_id for user_id, _, blocks in to if not blocks or user_id == message.sender_id]
-        yield from letters.keep_in_group(
+        log = yield from letters.keep_in_group(
             space, message.group_id, readers, history_rows.MESSAGE, message.encoded, message.sender_id
         )
+    if remote:
+        order = Effect.Enqueue(
+            due_ms=times[0], expire_ms=times[1], collapse_key=collapse_key, honors_blocks=True
+        )
+        letters.post_message(space, message.group_id, remote, message.encoded, order, log)
     media_shares.attach(space, message)
     result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     memory.remember(result)

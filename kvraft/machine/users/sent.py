@@ -19,6 +19,7 @@ import xxhash
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.machine import sweeps
+from kvraft.machine.cells import shards
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
@@ -150,5 +151,7 @@ def forget(space: UserSpace, rows_max: int) -> int:
 
 
 def _forgettable(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
+    if shards.is_moving(state):
+        return iter(())  # a move compares the rows of two cells
     start, end = keys.sent_before(max(0, clock_ms // REMEMBERED_MS - 1))
     return state.scan(min(end, sweeps.place(state, _SWEEP, start)), end)

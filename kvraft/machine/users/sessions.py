@@ -15,7 +15,9 @@ from collections.abc import Iterator
 
 from kvraft.api.limits import DAY_MS
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
+from kvraft.internal.v1.cell_pb2 import Effect, StateRow
+from kvraft.machine import features, leases
+from kvraft.machine.cells import outbox, shards
 from kvraft.machine.results import Failed
 from kvraft.machine.users import keys, push_tokens, revocations
 from kvraft.machine.users.functions import does
@@ -44,7 +46,7 @@ def of_lease(
     """Yields user and device of each session of a lease, slot by slot, those behind the session `after`."""
     behind = keys.lease_session_key(lease_id, *after) if after else b""
     first = keys.slot_of_row(behind) if after else 0
-    for slot_row, _ in state.scan(*keys.lease_slot_range(lease_id, first)):
+    for slot_row, _ in shards.served(state).scan(*keys.lease_slot_range(lease_id, first)):
         _, slot = keys.slot_of_lease_row(slot_row)
         start, end = keys.lease_session_range(slot, lease_id)
         for row_key, _ in state.scan(max(start, behind + b"\x00"), end):
@@ -67,7 +69,7 @@ def open_session(
     found = find_user(space.state, user_id)
     if found is None or find_device(found[0], device_id) is None:
         return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
-    if not space.space.has_lease(lease_id):
+    if leases.get_own(space.foreign, lease_id, space.space.caller) is None:
         return Failed(Reason.LEASE_EXPIRED)
     row_key = keys.session_key(user_id, device_id)
     previous = space.get(row_key)
@@ -85,7 +87,7 @@ def open_session(
     session.open_time.FromMilliseconds(space.clock_ms)
     row = session.SerializeToString(deterministic=True)
     space.put(row_key, row, previous)
-    space.space.record(row_key, row, previous)
+    watched = [row_key]
     replaced_epoch = replaced_lease_id = 0
     if previous is not None:
         replaced = session_pb2.Session.FromString(previous)
@@ -94,8 +96,8 @@ def open_session(
         _attach(space, lease_id, user_id, device_id)
     if replaced_lease_id not in (0, lease_id):
         _detach(space, replaced_lease_id, user_id, device_id)
-        space.space.record(keys.lease_history_key(replaced_lease_id, user_id, device_id), row, previous)
-    space.space.record(keys.lease_history_key(lease_id, user_id, device_id), row, previous)
+        watched.append(keys.lease_history_key(replaced_lease_id, user_id, device_id))
+    _record(space, user_id, [*watched, keys.lease_history_key(lease_id, user_id, device_id)], row, previous)
     space.touched.sessions[user_id, device_id] = None
     if previous is None:
         push_tokens.session_changed(space, user_id, device_id)
@@ -156,11 +158,25 @@ def end(space: UserSpace, user_id: str, device_id: str, why: SessionEnd) -> bool
     _detach(space, lease_id, user_id, device_id)
     _remember_last_seen(space, user_id)
     ended = bytes((why,))
-    space.space.record(row_key, ended, previous)
-    space.space.record(keys.lease_history_key(lease_id, user_id, device_id), ended, previous)
+    _record(space, user_id, [row_key, keys.lease_history_key(lease_id, user_id, device_id)], ended, previous)
     space.touched.sessions[user_id, device_id] = why
     push_tokens.session_changed(space, user_id, device_id)
     return True
+
+
+def _record(
+    space: UserSpace, user_id: str, row_keys: list[bytes], row: bytes, previous: bytes | None
+) -> None:
+    """Records a change for watches. Cell 0 serves them all, so that they have one order."""
+    if outbox.is_home(space, user_id):
+        for row_key in row_keys:
+            space.space.record(row_key, row, previous)
+        return
+    changes = Effect.SessionChanges(
+        rows=[StateRow(key=row_key, value=row) for row_key in row_keys],
+        previous=[StateRow(value=previous)] * len(row_keys),
+    )
+    outbox.post(space, user_id, outbox.TO_HOME, Effect(sessions=changes))
 
 
 def _attach(space: UserSpace, lease_id: int, user_id: str, device_id: str) -> None:

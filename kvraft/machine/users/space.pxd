@@ -2,12 +2,12 @@ from kvraft.machine.space cimport KvSpace
 
 cdef class Touched:
     cdef public dict queues, sessions, visibility
-    cdef public object erased
+    cdef public object cells, erased, lost_shards
 
 cdef class UserSpace:
     cdef public KvSpace space
     cdef public Touched touched
-    cdef public object clock_ms, level, migrated, revision, state
+    cdef public object clock_ms, foreign, level, migrated, revision, shards, state
     cdef public Py_ssize_t looked_at
     cdef object _bodies
     cdef Py_ssize_t _written

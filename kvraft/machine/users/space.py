@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from kvraft.machine.space import KvSpace
-from kvraft.storage.interfaces import StateTransaction
+from kvraft.storage.interfaces import StateReader, StateTransaction
 
 ROW_WORK = 3
 """What writing a row of user data costs."""
@@ -24,7 +24,7 @@ class SessionEnd(IntEnum):
 class Touched:
     """What an entry did that a node tells to those who wait for it."""
 
-    __slots__ = ("erased", "queues", "sessions", "visibility")
+    __slots__ = ("cells", "erased", "lost_shards", "queues", "sessions", "visibility")
 
     def __init__(self) -> None:
         self.queues: dict[tuple[str, str], None] = {}
@@ -35,6 +35,10 @@ class Touched:
         """Users whose presence may have become visible or hidden to someone."""
         self.erased = 0
         """The revision that erased a user, the last one; 0: none did."""
+        self.cells = False
+        """Whether the tasks of a cell may have new work (`kvraft.node.cells`)."""
+        self.lost_shards = False
+        """Whether this cell stopped serving some shards."""
 
 
 class UserSpace:
@@ -46,10 +50,12 @@ class UserSpace:
         "_bodies",
         "_written",
         "clock_ms",
+        "foreign",
         "level",
         "looked_at",
         "migrated",
         "revision",
+        "shards",
         "space",
         "state",
         "touched",
@@ -68,6 +74,10 @@ class UserSpace:
         """The feature level at which the command is applied (`kvraft.machine.features`)."""
         self.migrated = migrated
         """The row `keys.MIGRATED`, which sends need."""
+        self.shards: bytes | None = None
+        """The status of each shard (`cells.shards`); None if the cluster is not sharded."""
+        self.foreign: StateReader = self.state
+        """Where the rows of other owners are read (`cells.foreign`)."""
         self.looked_at = 0
         """Rows that a command looked at besides those it wrote, where they may be many."""
         self._written = 0
@@ -82,6 +92,10 @@ class UserSpace:
     def work(self) -> int:
         """What it has cost so far: a row of user data is mostly decoded before it is written."""
         return self.looked_at + ROW_WORK * self._written
+
+    def advance_to(self, revision: int) -> None:
+        """Gives the command at least this revision. Call it before the revision is used."""
+        self.revision = self.space.revision = max(self.revision, revision)
 
     def new_body_id(self) -> int:
         """Returns an id for a body that this command adds: its revision, and the body's number among those of

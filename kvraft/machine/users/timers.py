@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import islice
 
+from kvraft.machine.cells import shards
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -63,7 +64,7 @@ def delete(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
 
 def first_due_ms(state: StateReader) -> int | None:
     """Returns the earliest deadline, if there is a timer."""
-    for timer, _ in state.scan(*ALL):
+    for timer, _ in shards.served(state).scan(*ALL):
         return parts(timer)[0]
     return None
 
@@ -78,7 +79,7 @@ def fire(space: UserSpace) -> Iterator[int]:
     """Fires the timers that are due, earliest first, in steps (`functions.Steps`)."""
     work_max = space.work + WORK_MAX
     end = _SPACE + (space.clock_ms + 1).to_bytes(8)
-    for timer, row in list(islice(space.state.scan(_SPACE, end), _TIMERS_MAX)):
+    for timer, row in list(islice(shards.served(space.state).scan(_SPACE, end), _TIMERS_MAX)):
         if space.work >= work_max:
             return
         if space.get(timer) is not None:  # an earlier handler may have cancelled it

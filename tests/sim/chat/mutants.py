@@ -75,7 +75,7 @@ CHAT_MUTANTS = (
         _replaced(sends, "_keep", lambda keep, *each: keep(*each[:2], False)),
     ),
     ("members see what was sent in their absence", _replaced(history, "show", _without_gaps)),
-    ("edits skip the history", _omitted(edit_letters, "edit_entry")),
+    ("edits skip the history", _omitted(edit_letters, "change_entry")),
     ("a shorter retention keeps old entries", _omitted(retention, "recheck")),
     (
         "deleted messages and events count as unread",

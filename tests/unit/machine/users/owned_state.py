@@ -14,12 +14,24 @@ from google.protobuf.message import Message
 
 from kvraft import compiled
 from kvraft.api.operations import operations
-from kvraft.machine.users import edit_letters, events, keys, letters, lookups, media_shares
+from kvraft.machine.users import (
+    edit_letters,
+    events,
+    keys,
+    letters,
+    lookups,
+    media_shares,
+    membership_events,
+    read_receipts,
+)
 from tests.unit.machine.plain_state import PlainState
 
 SLOT_AT = {4: 1, 5: 5, 6: 1}
 """Where the slot begins in a key, by the spaces whose rows have an owner."""
-SEAM = {module.__name__ for module in (letters, edit_letters, events, lookups, media_shares)}
+SEAM = {
+    module.__name__
+    for module in (letters, edit_letters, events, lookups, media_shares, membership_events, read_receipts)
+}
 
 
 class OwnedState(PlainState):

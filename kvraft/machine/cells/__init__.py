@@ -1,0 +1,16 @@
+"""The state machine of a sharded cluster. None of its rows exists until the first cell is added.
+
+Ownership is checked when a command is applied, so a node with a stale shard map cannot cause a wrong write.
+
+    shards          which shards this cell serves, and the shard of each row
+    routing         the shard that a command belongs to
+    shard_answers   deduplication records that move with their shard
+    foreign         rows of other shards that travel with a command
+    outbox, inbox   effects on other shards: exactly once, and in order for each pair of shards
+    commands        dispatch of the commands that nodes propose
+    directory       the shard map in cell 0, which decides each move
+    moves           a cell's steps of a move
+    indexes         the indexes that are rebuilt as a shard's rows arrive or leave
+    tracker         records the changes to a shard while it is copied
+    copies          copies of the map, the auth rows and the revocations of cell 0
+"""

@@ -1,0 +1,109 @@
+"""Dispatch of `CellCommand`, which only nodes propose."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Generator
+from itertools import islice
+
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand
+from kvraft.machine import keys
+from kvraft.machine.cells import copies, directory, inbox, moves, outbox, routing, shards
+from kvraft.machine.errors import UnknownCommandError
+from kvraft.machine.results import DoneResult, Failed
+from kvraft.machine.users import sessions
+from kvraft.machine.users.space import SessionEnd, UserSpace
+
+SESSIONS_AT_ONCE_MAX = 1_000
+_HOLD = struct.Struct(">QQ")
+
+
+def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneResult | Failed]:
+    """Applies a command in steps (`users.functions.Steps`). Raises UnknownCommandError."""
+    space.touched.cells |= command.WhichOneof("command") not in ("deliver", "confirm")
+    if command.HasField("join"):
+        return _join(space, command.join) or DoneResult()
+    table, failed = space.shards, None
+    if table is None:
+        return directory.refused("the cluster is not sharded; add a cell first")
+    match kind := command.WhichOneof("command"):
+        case "deliver":
+            entry = command.deliver
+            failed = routing.MOVING if _hold_id(space) else routing.refusal(table, entry.destination, False)
+            if not (failed := failed or inbox.refusal(space, entry)):
+                yield from inbox.deliver(space, entry)
+        case "confirm":
+            entry = command.confirm
+            if not (failed := routing.refusal(table, entry.source, False)):
+                outbox.confirm(space, entry.source, entry.destination, entry.seq)
+        case "change_map":
+            if command.change_map.HasField("begin") and _hold_id(space):
+                return directory.refused("a backup is in progress")
+            failed = routing.refusal(table, shards.HOME, False) or directory.change(space, command.change_map)
+        case "shard":
+            failed = moves.apply(space, command.shard)
+        case "copy_map":
+            copies.copy_map(space, command.copy_map)
+        case "copy_auth":
+            copies.copy_auth(space, command.copy_auth)
+        case "merge_revocations":
+            copies.merge_revocations(space, command.merge_revocations)
+        case "end_sessions":
+            _end_sessions(space, command.end_sessions)
+        case "hold":
+            failed = _hold(space, command.hold)
+        case _:
+            raise UnknownCommandError(f"unknown cell command kind {kind}")
+    return failed or DoneResult()
+
+
+def _join(space: UserSpace, row: CellRow) -> Failed | None:
+    known = shards.cell(space.state)
+    if known is not None:
+        is_same = known.cell_id == row.cell_id and (known.secret == row.secret or not row.cell_id)
+        return None if is_same else directory.refused("the cell already belongs to another cluster")
+    if not row.secret:
+        return Failed(Reason.INVALID_ARGUMENT)
+    if row.cell_id and any(
+        next(space.state.scan(each, keys.prefix_end(each)), None) for each in (keys.KV, shards.OWNERS)
+    ):
+        return directory.refused(f"cell {row.cell_id} is not empty")
+    stored = CellRow()
+    stored.CopyFrom(row)
+    if not row.cell_id:
+        stored.since_revision, stored.since_ms = space.revision, space.clock_ms
+        directory.create(space)
+    space.put(shards.CELL, stored.SerializeToString(deterministic=True), None)
+    statuses = [shards.ABSENT if row.cell_id else shards.OWNED] * shards.FEED
+    space.put(shards.TABLE, bytes((*statuses, shards.OWNED)), None)
+    return None
+
+
+def _end_sessions(space: UserSpace, command: EndSessionsCommand) -> None:
+    found = (device for lease_id in command.lease_ids for device in sessions.of_lease(space.state, lease_id))
+    for device in list(islice(found, SESSIONS_AT_ONCE_MAX)):
+        session = sessions.find(space.state, *device)
+        if session is not None and session.epoch <= command.through_revision:
+            sessions.end(space, *device, SessionEnd.EXPIRED)
+
+
+def _hold_id(space: UserSpace) -> int:
+    """Returns the ID of the pause that is in effect, or 0."""
+    row = space.get(shards.HOLD)
+    hold_id, until_ms = (0, 0) if row is None else _HOLD.unpack(row)
+    return hold_id if space.clock_ms < until_ms else 0
+
+
+def _hold(space: UserSpace, command: HoldCommand) -> Failed | None:
+    active = _hold_id(space)
+    if active not in (0, command.hold_id):
+        return directory.refused("another backup is in progress")
+    if not command.duration_ms and not active:
+        return directory.refused("the pause has already ended")
+    is_home = space.shards is not None and space.shards[shards.HOME] == shards.OWNED
+    if command.duration_ms and is_home and directory.read(space.state).moves:
+        return directory.refused("shards are moving; wait for the moves or abort them")
+    row = _HOLD.pack(command.hold_id, space.clock_ms + command.duration_ms)
+    space.put(shards.HOLD, row, space.get(shards.HOLD))
+    return None

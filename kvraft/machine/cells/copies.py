@@ -1,0 +1,47 @@
+"""A cell's copies of the shard map, the auth rows and the revocations of cell 0. A copy never goes back."""
+
+from __future__ import annotations
+
+from kvraft.internal.v1 import row_pb2
+from kvraft.internal.v1.cell_pb2 import RowsCommand
+from kvraft.machine.cells import directory, shards
+from kvraft.machine.users import keys, revocations
+from kvraft.machine.users.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.cell_pb2 import ShardMap
+
+AUTH_ROWS = (keys.AUTH, keys.REVOCATION)
+"""The switch, roles, principals, tokens and issuers."""
+
+
+def copy_map(space: UserSpace, shard_map: ShardMap) -> None:
+    """Stores a newer map."""
+    if shard_map.version > directory.read(space.state).version:
+        space.put(shards.MAP, shard_map.SerializeToString(deterministic=True), space.get(shards.MAP))
+
+
+def auth_revision(state: StateReader) -> int:
+    """Returns the revision of cell 0 at which the auth rows last changed."""
+    return row_pb2.AuthRow.FromString(state.get(keys.AUTH) or b"").revision
+
+
+def copy_auth(space: UserSpace, command: RowsCommand) -> None:
+    """Replaces the auth rows with newer ones."""
+    rows = {row.key: row.value for row in command.rows if AUTH_ROWS[0] <= row.key < AUTH_ROWS[1]}
+    revision = row_pb2.AuthRow.FromString(rows.get(keys.AUTH, b"")).revision
+    if revision <= auth_revision(space.state):
+        return
+    space.advance_to(revision)  # open calls compare it with this cell's revisions
+    stored = dict(space.state.scan(*AUTH_ROWS))
+    for row_key, row in stored.items():
+        if row_key not in rows:
+            space.delete(row_key, row)
+    for row_key, row in rows.items():
+        if stored.get(row_key) != row:
+            space.put(row_key, row, stored.get(row_key))
+
+
+def merge_revocations(space: UserSpace, command: RowsCommand) -> None:
+    """Merges revocation records of other cells, which are keyed by the user's digest."""
+    for row in command.rows:
+        revocations.merge(space, row.key, row_pb2.RevocationRow.FromString(row.value))

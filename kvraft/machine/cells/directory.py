@@ -1,0 +1,184 @@
+"""The shard map in cell 0: the only record of which cell owns a shard, and the arbiter of every move.
+
+An attempt is committed or removed here before either cell acts on the outcome, so neither has to wait for
+the other. A cell that finds its attempt missing knows that it was not committed: a committed one is removed
+only after both cells have applied the commit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import SHARDS
+from kvraft.internal.v1.cell_pb2 import MapCommand
+from kvraft.machine.cells import shards
+from kvraft.machine.results import Failed
+from kvraft.machine.users.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.cell_pb2 import (
+    CELL_STATE_DRAINING,
+    CELL_STATE_OPEN,
+    CELL_STATE_REMOVED,
+    Cell,
+    MoveShardsRequest,
+    ShardMap,
+    ShardMove,
+)
+
+
+def read(state: StateReader) -> ShardMap:
+    """Returns the map or this cell's copy of it, which is empty if the cluster is not sharded."""
+    return ShardMap.FromString(state.get(shards.MAP) or b"")
+
+
+def refused(cause: str) -> Failed:
+    """Returns the failure of an unsafe change."""
+    return Failed(Reason.CELL_CHANGE_REFUSED, metadata=(("cause", cause),))
+
+
+def shards_of(move: ShardMove | MoveShardsRequest) -> range:
+    """Returns the shards of a move."""
+    return range(move.first_shard, move.first_shard + move.shard_count)
+
+
+def find_cell(shard_map: ShardMap, cell_id: int) -> Cell | None:
+    """Returns a cell, even if it has been removed."""
+    return next((cell for cell in shard_map.cells if cell.cell_id == cell_id), None)
+
+
+def find_move(shard_map: ShardMap, move_id: int) -> ShardMove | None:
+    """Returns an attempt, unless it has ended."""
+    return next((move for move in shard_map.moves if move.move_id == move_id), None)
+
+
+def create(space: UserSpace) -> None:
+    """Writes the first map, in which cell 0 owns every shard."""
+    first = ShardMap(version=space.revision, cells=[Cell(state=CELL_STATE_OPEN)], owners=[0] * SHARDS)
+    space.put(shards.MAP, first.SerializeToString(deterministic=True), None)
+
+
+def change(space: UserSpace, command: MapCommand) -> Failed | None:
+    """Applies a change, or returns why it is refused."""
+    shard_map, kind = read(space.state), command.WhichOneof("change")
+    if kind is None:
+        return Failed(Reason.INVALID_ARGUMENT)
+    previous = space.get(shards.MAP)
+    if cause := _CHANGES[kind](shard_map, getattr(command, kind), space.revision):
+        return refused(cause)
+    if shard_map.SerializeToString(deterministic=True) != previous:
+        shard_map.version = space.revision
+        space.put(shards.MAP, shard_map.SerializeToString(deterministic=True), previous)
+    return None
+
+
+def _put_cell(shard_map: ShardMap, given: Cell, _: int) -> str:
+    cell = find_cell(shard_map, given.cell_id)
+    if cell is None:
+        cell = shard_map.cells.add(cell_id=given.cell_id, state=CELL_STATE_OPEN)
+    elif cell.state == CELL_STATE_REMOVED:
+        return f"cell {cell.cell_id} was removed, and its ID cannot be used again"
+    del cell.members[:]
+    cell.members.extend(given.members)
+    shard_map.cells.sort(key=lambda each: each.cell_id)
+    return ""
+
+
+def _set_state(shard_map: ShardMap, given: Cell, _: int) -> str:
+    cell_id, cell = given.cell_id, find_cell(shard_map, given.cell_id)
+    if cell is None:
+        return f"there is no cell {cell_id}"
+    if cell.state == given.state:
+        return ""
+    if cell.state == CELL_STATE_REMOVED:
+        return f"cell {cell_id} was removed"
+    if given.state == CELL_STATE_REMOVED:
+        if cell_id == 0:
+            return "cell 0 holds the shard map, the keys and the leases, and cannot be removed"
+        if owned := list(shard_map.owners).count(cell_id):
+            return f"cell {cell_id} still owns {owned} shards; drain it first"
+        if any(cell_id in (move.source, move.destination) for move in shard_map.moves):
+            return f"cell {cell_id} takes part in a move"
+        if cell.state != CELL_STATE_DRAINING:
+            return f"cell {cell_id} is open; drain it first"
+        del cell.members[:]
+    elif given.state == CELL_STATE_DRAINING and not any(
+        each.state == CELL_STATE_OPEN and each.cell_id != cell_id for each in shard_map.cells
+    ):
+        return f"cell {cell_id} is the last open cell"
+    cell.state = given.state
+    return ""
+
+
+def _begin(shard_map: ShardMap, request: MoveShardsRequest, revision: int) -> str:
+    wanted, destination = shards_of(request), request.destination
+    cell = find_cell(shard_map, destination)
+    if cell is None:
+        return f"there is no cell {destination}"
+    for move in shard_map.moves:
+        if common := set(wanted).intersection(shards_of(move)):
+            if move.destination == destination and len(common) == len(wanted):
+                return ""
+            return f"shard {min(common)} is already moving to cell {move.destination}"
+    source, *others = set(shard_map.owners[wanted.start : wanted.stop])
+    if others:
+        return f"shards {wanted.start} to {wanted.stop - 1} belong to more than one cell"
+    if source == destination:
+        return ""
+    if cell.state != CELL_STATE_OPEN:
+        return f"cell {destination} is not open"
+    shard_map.moves.add(
+        move_id=revision,
+        first_shard=wanted.start,
+        shard_count=len(wanted),
+        source=source,
+        destination=destination,
+    )
+    return ""
+
+
+def _abort(shard_map: ShardMap, shard: int, _: int) -> str:
+    for move in shard_map.moves:
+        if shard in shards_of(move):
+            if move.committed:
+                return f"shard {shard} already belongs to cell {move.destination}; move it back instead"
+            shard_map.moves.remove(move)
+            break
+    return ""
+
+
+def _retry(shard_map: ShardMap, move_id: int, revision: int) -> str:
+    move = find_move(shard_map, move_id)
+    if move is not None and not move.committed:
+        move.move_id, move.retries = revision, move.retries + 1
+    return ""
+
+
+def _commit(shard_map: ShardMap, move_id: int, _: int) -> str:
+    move = find_move(shard_map, move_id)
+    if move is None:
+        return f"attempt {move_id} has ended"
+    move.committed = True
+    for shard in shards_of(move):
+        shard_map.owners[shard] = move.destination
+    return ""
+
+
+def _finish(shard_map: ShardMap, move_id: int, _: int) -> str:
+    move = find_move(shard_map, move_id)
+    if move is not None and move.committed:
+        shard_map.moves.remove(move)
+    return ""
+
+
+_CHANGES: dict[str, Callable[[ShardMap, Any, int], str]] = {
+    "put_cell": _put_cell,
+    "set_state": _set_state,
+    "begin": _begin,
+    "abort": _abort,
+    "retry": _retry,
+    "commit": _commit,
+    "finish": _finish,
+}
+"""Each edits the map, or returns why it cannot."""

@@ -1,0 +1,67 @@
+"""Writes a shard's rows as they arrive or leave, together with the cell's indexes of them."""
+
+from __future__ import annotations
+
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine.cells import outbox, shards
+from kvraft.machine.users import due_index, history_rows, keys, push_feed, timers
+from kvraft.machine.users.space import UserSpace
+
+_KIND_AT = 3
+
+
+def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes | None) -> None:
+    """Replaces `previous` with `row`. None stands for no row."""
+    if row == previous:
+        return
+    if row_key.startswith(shards.DUE):
+        (due_index.delete if row is None else due_index.put)(space, *keys.queue_of_due_row(row_key))
+        return
+    for index_key, value in () if previous is None else _index_rows(row_key, previous):
+        space.delete(index_key, value)
+    if row is not None:
+        space.put(row_key, row, previous)
+        for index_key, value in _index_rows(row_key, row):
+            space.put(index_key, value, None)
+    elif previous is not None:
+        space.delete(row_key, previous)
+    if row_key.startswith(shards.OWNERS) and row_key[_KIND_AT] == keys.RowKind.LEASE_SESSION:
+        _index_lease(space, keys.session_of_lease_row(row_key)[0], keys.slot_of_row(row_key))
+
+
+def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
+    """Returns the index rows that belong to this row alone."""
+    if not row_key.startswith(shards.OWNERS):
+        return []
+    kind = row_key[_KIND_AT]
+    if kind == keys.RowKind.OUTBOX:
+        index_key = outbox.index_key_of(row_key, row)
+        return [] if index_key is None else [(index_key, keys.NO_ROW)]
+    if kind not in (keys.RowKind.USER, keys.RowKind.GROUP_HISTORY):
+        return []
+    rest = row_key[len(keys.owner_prefix(row_key)) :]
+    if rest.startswith(history_rows.THREAD):
+        return [
+            (timers.key(history_rows.decode_thread(row).due_ms, history_rows.TIMER, row_key), keys.NO_ROW)
+        ]
+    if rest.startswith(push_feed.TAG):
+        push = row_pb2.PushRow.FromString(row)
+        if push.ready_ms:
+            return [
+                (
+                    push_feed.ready_key(push.ready_ms, keys.owner_of_row(row_key), rest[1:].decode()),
+                    keys.NO_ROW,
+                )
+            ]
+        if push.return_ms:
+            return [(timers.key(push.return_ms, push_feed.TIMER, row_key), keys.NO_ROW)]
+    return []
+
+
+def _index_lease(space: UserSpace, lease_id: int, slot: int) -> None:
+    index_key = keys.lease_slot_key(lease_id, slot)
+    has_sessions = next(space.state.scan(*keys.lease_session_range(slot, lease_id)), None) is not None
+    if has_sessions and space.get(index_key) is None:
+        space.put(index_key, keys.NO_ROW, None)
+    elif not has_sessions and space.get(index_key) is not None:
+        space.delete(index_key, keys.NO_ROW)

@@ -1,0 +1,241 @@
+"""A cell's steps of a move. `kvraft.node.cells.mover` proposes them, and the shard map decides the outcome.
+
+    source        OWNED -leave-> LEAVING -freeze-> FROZEN -release-> CLEANING -sweep-> ABSENT
+    destination   ABSENT -open-> INCOMING -import, verify-> (verified) -adopt-> OWNED
+
+Each step names its attempt and is idempotent. A cell never takes part in an attempt again, nor in an earlier
+one, so a delayed command cannot create a second owner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import chain
+
+from kvraft.api.digest import MASK, row_hash
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import MoveRow, ShardCommand
+from kvraft.machine import sweeps
+from kvraft.machine.cells import indexes, shards
+from kvraft.machine.cells.directory import refused, shards_of
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.results import Failed
+from kvraft.machine.users import bodies, keys
+from kvraft.machine.users.queue_rows import EntryRow
+from kvraft.machine.users.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.cell_pb2 import (
+    MOVE_PHASE_CLEANING,
+    MOVE_PHASE_COPYING,
+    MOVE_PHASE_FROZEN,
+    MOVE_PHASE_RECEIVING,
+    MOVE_PHASE_VERIFIED,
+    MovePhase,
+    ShardMove,
+)
+
+SWEEP_WORK_MAX = 1_000
+_STATUSES = {
+    MOVE_PHASE_COPYING: shards.LEAVING,
+    MOVE_PHASE_FROZEN: shards.FROZEN,
+    MOVE_PHASE_RECEIVING: shards.INCOMING,
+    MOVE_PHASE_VERIFIED: shards.INCOMING,
+    MOVE_PHASE_CLEANING: shards.CLEANING,
+}
+_ENTRY_TAGS = (b"e", b"l", b"v")
+
+
+def _key(move: ShardMove) -> bytes:
+    return shards.MOVES + move.move_id.to_bytes(8)
+
+
+def find(state: StateReader, move: ShardMove) -> MoveRow | None:
+    """Returns this cell's part of an attempt."""
+    row = state.get(_key(move))
+    return None if row is None else MoveRow.FromString(row)
+
+
+def scan(state: StateReader) -> Iterator[MoveRow]:
+    """Yields this cell's parts of all attempts."""
+    for _, row in state.scan(shards.MOVES, prefix_end(shards.MOVES)):
+        yield MoveRow.FromString(row)
+
+
+def has_begun(state: StateReader, move: ShardMove) -> bool:
+    """Returns whether this cell has taken part in the attempt, or in a later one for any of its shards."""
+    last_moves = (state.get(shards.LAST_MOVE + shard.to_bytes(2)) or b"" for shard in shards_of(move))
+    return any(int.from_bytes(last) >= move.move_id for last in last_moves)
+
+
+def shared_entry(row_key: bytes, row: bytes) -> EntryRow | None:
+    """Returns the queue entry in a row, if its body belongs to the cell and so cannot move."""
+    if not row_key.startswith(shards.OWNERS) or row_key[3] != keys.RowKind.USER:
+        return None
+    rest = row_key[len(keys.owner_prefix(row_key)) :]
+    if not rest.startswith(b"q") or rest.partition(b"\0")[2][:1] not in _ENTRY_TAGS:
+        return None
+    entry = EntryRow.decode(row)
+    return entry if entry.body_id and not entry.body_owner else None
+
+
+def apply(space: UserSpace, command: ShardCommand) -> Failed | None:
+    """Applies a step, or returns why it is refused."""
+    row = find(space.state, command.move)
+    if (lag_ms := command.seal.clock_ms - space.clock_ms) > 0:
+        # Replicated time never goes back for a shard, and never jumps ahead for the others.
+        cause = f"this cell's clock is {lag_ms} ms behind the source's"
+        return Failed(Reason.CELL_CHANGE_REFUSED, metadata=(("cause", cause), ("behind", str(lag_ms))))
+    if command.step in (ShardCommand.STEP_OPEN, ShardCommand.STEP_LEAVE):
+        cause = _begin(space, command) if row is None else ""
+    elif row is not None and (step := _STEPS.get((command.step, row.phase))):
+        cause = step(space, row, command)
+    else:
+        phase = 0 if row is None else row.phase
+        is_repeated = (command.step, phase) in _REPEATED and has_begun(space.state, command.move)
+        cause = "" if is_repeated else f"attempt {command.move.move_id} is not ready for step {command.step}"
+    return refused(cause) if cause else None
+
+
+def _set_status(space: UserSpace, move: ShardMove, status: int) -> None:
+    previous, moved = space.get(shards.TABLE), shards_of(move)
+    assert previous is not None, "only a cell takes part in a move"
+    space.put(
+        shards.TABLE,
+        previous[: moved.start] + bytes((status,)) * len(moved) + previous[moved.stop :],
+        previous,
+    )
+
+
+def _store(space: UserSpace, row: MoveRow, phase: MovePhase) -> str:
+    if phase != row.phase:
+        row.phase, row.phase_ms = phase, space.clock_ms
+        _set_status(space, row.move, _STATUSES[phase])
+    space.put(_key(row.move), row.SerializeToString(deterministic=True), space.get(_key(row.move)))
+    return ""
+
+
+def _end(space: UserSpace, row: MoveRow, status: int) -> str:
+    _set_status(space, row.move, status)
+    space.delete(_key(row.move), space.get(_key(row.move)) or b"")
+    return ""
+
+
+def _begin(space: UserSpace, command: ShardCommand) -> str:
+    move, is_source = command.move, command.step == ShardCommand.STEP_LEAVE
+    assert space.shards is not None
+    if has_begun(space.state, move):
+        return f"attempt {move.move_id} has ended"
+    if any(
+        space.shards[shard] != (shards.OWNED if is_source else shards.ABSENT) for shard in shards_of(move)
+    ):
+        return "an earlier move of these shards has not been cleaned up"
+    for shard in shards_of(move):
+        last_key = shards.LAST_MOVE + shard.to_bytes(2)
+        space.put(last_key, move.move_id.to_bytes(8), space.get(last_key))
+    return _store(space, MoveRow(move=move), MOVE_PHASE_COPYING if is_source else MOVE_PHASE_RECEIVING)
+
+
+def _is_within(row: MoveRow, command: ShardCommand) -> bool:
+    return all(each.key and shards.of_row(each.key) in shards_of(row.move) for each in command.rows)
+
+
+def _localize(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
+    if not _is_within(row, command):
+        return "a row belongs to another shard"
+    for each in command.rows:
+        stored = space.get(each.key)
+        if stored is not None and (entry := shared_entry(each.key, stored)) is not None:
+            entry.message = bodies.read_encoded(space.state, "", entry.body_id)
+            bodies.release(space, "", entry.body_id)
+            entry.body_id = 0
+            space.put(each.key, entry.encode(), stored)
+    return ""
+
+
+def _import(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
+    if command.chunk <= row.chunks:
+        return ""
+    if command.chunk > row.chunks + 1 or not _is_within(row, command):
+        return f"chunk {command.chunk} does not follow chunk {row.chunks}, or has a row of another shard"
+    digest, count = row.digest, row.rows
+    for each in command.rows:
+        previous, value = space.get(each.key), each.value if each.HasField("value") else None
+        indexes.write(space, each.key, value, previous)
+        if previous is not None:
+            digest, count = digest - row_hash(each.key, previous), count - 1
+        if value is not None:
+            digest, count = digest + row_hash(each.key, value), count + 1
+    row.chunks, row.digest, row.rows = command.chunk, digest & MASK, count
+    return _store(space, row, row.phase)
+
+
+def _freeze(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
+    space.touched.lost_shards = True
+    return _store(space, row, MOVE_PHASE_FROZEN)
+
+
+def _verify(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
+    seal = command.seal
+    if (seal.rows, seal.digest) != (row.rows, row.digest):
+        return (
+            f"the copy has {row.rows} rows with digest {row.digest:x}, not {seal.rows} with {seal.digest:x}"
+        )
+    row.seal.CopyFrom(seal)
+    return _store(space, row, MOVE_PHASE_VERIFIED)
+
+
+def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
+    space.advance_to(row.seal.revision + 1)
+    floor = space.get(shards.SEQUENCE_FLOOR)
+    if row.seal.sequence_floor > int.from_bytes(floor or b""):
+        space.put(shards.SEQUENCE_FLOOR, row.seal.sequence_floor.to_bytes(8), floor)
+    return _end(space, row, shards.OWNED)
+
+
+def _give_up(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
+    return _store(space, row, MOVE_PHASE_CLEANING)
+
+
+def _resume(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
+    return _end(space, row, shards.OWNED)
+
+
+def _sweep(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
+    ranges = [each for each in shards.ranges(space.state, shards_of(row.move)) if each[1] > row.sweep_key]
+    rows = chain.from_iterable(space.state.scan(max(start, row.sweep_key), end) for start, end in ranges)
+    doomed, work = sweeps.take(rows, SWEEP_WORK_MAX)
+    for row_key, stored in doomed:
+        indexes.write(space, row_key, None, stored)
+    if work >= SWEEP_WORK_MAX:
+        row.sweep_key = doomed[-1][0]
+        return _store(space, row, row.phase)
+    space.touched.erased = space.revision  # these users may be erased in their new cell
+    return _end(space, row, shards.ABSENT)
+
+
+_STEPS: dict[tuple[int, int], Callable[[UserSpace, MoveRow, ShardCommand], str]] = {
+    (ShardCommand.STEP_LOCALIZE, MOVE_PHASE_COPYING): _localize,
+    (ShardCommand.STEP_LOCALIZE, MOVE_PHASE_FROZEN): _localize,
+    (ShardCommand.STEP_FREEZE, MOVE_PHASE_COPYING): _freeze,
+    (ShardCommand.STEP_RELEASE, MOVE_PHASE_FROZEN): _give_up,
+    (ShardCommand.STEP_CANCEL, MOVE_PHASE_COPYING): _resume,
+    (ShardCommand.STEP_CANCEL, MOVE_PHASE_FROZEN): _resume,
+    (ShardCommand.STEP_IMPORT, MOVE_PHASE_RECEIVING): _import,
+    (ShardCommand.STEP_VERIFY, MOVE_PHASE_RECEIVING): _verify,
+    (ShardCommand.STEP_ADOPT, MOVE_PHASE_VERIFIED): _adopt,
+    (ShardCommand.STEP_CANCEL, MOVE_PHASE_RECEIVING): _give_up,
+    (ShardCommand.STEP_CANCEL, MOVE_PHASE_VERIFIED): _give_up,
+    (ShardCommand.STEP_SWEEP, MOVE_PHASE_CLEANING): _sweep,
+}
+_REPEATED = {
+    (ShardCommand.STEP_FREEZE, MOVE_PHASE_FROZEN),
+    (ShardCommand.STEP_VERIFY, MOVE_PHASE_VERIFIED),
+    (ShardCommand.STEP_ADOPT, 0),
+    *(
+        (step, phase)
+        for step in (ShardCommand.STEP_RELEASE, ShardCommand.STEP_CANCEL)
+        for phase in (MOVE_PHASE_CLEANING, 0)
+    ),
+    (ShardCommand.STEP_SWEEP, 0),
+}
+"""Steps that have already been applied in this phase; 0 is after the attempt's end."""

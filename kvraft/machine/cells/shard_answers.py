@@ -1,0 +1,76 @@
+"""Results of commands with a `shard_key`. Like `keyed_answers`, but the rows move with the owner's shard.
+
+03 04 <generation 4> <slot> <digest 16>
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from hashlib import blake2b
+
+import xxhash
+
+from kvraft.api.limits import REMEMBERED_MS
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine import sweeps
+from kvraft.machine.answers import encode_answer
+from kvraft.machine.cells import shards
+from kvraft.machine.clients import answer_of_row
+from kvraft.machine.keyed_answers import FORGOTTEN_WORK_MAX
+from kvraft.machine.results import Answer, Failed
+from kvraft.storage.interfaces import StateReader, StateTransaction
+
+_SWEEP = "shard answers"
+
+
+class Record:
+    """The record of one command."""
+
+    def __init__(
+        self, state: StateTransaction, command: command_pb2.Command, shard: int, clock_ms: int
+    ) -> None:
+        self._state = state
+        self._fingerprint = xxhash.xxh3_64_digest(command.user_data.SerializeToString(deterministic=True))
+        suffix = shards.first_slot(shard) + blake2b(command.shard_key, digest_size=16).digest()
+        generation = clock_ms // REMEMBERED_MS
+        self._keys = [_prefix(each) + suffix for each in (generation, max(0, generation - 1))]
+
+    def recall(self, revision: int) -> Answer | None:
+        """Returns the earlier result, or None if the command is new. `revision` is the state's."""
+        row = self._state.get(self._keys[0]) or self._state.get(self._keys[1])
+        if row is None:
+            return None
+        if not row.startswith(self._fingerprint):
+            return Answer(revision, Failed(Reason.IDEMPOTENCY_KEY_REUSED))
+        return answer_of_row(row)
+
+    def remember(self, answer: Answer) -> None:
+        """Stores the result of a new command."""
+        self._state.put(self._keys[0], self._fingerprint + encode_answer(answer), None)
+
+
+def _prefix(generation: int) -> bytes:
+    return shards.ANSWERS + generation.to_bytes(4)
+
+
+def has_forgettable(state: StateReader, clock_ms: int) -> bool:
+    """Returns whether `forget` has anything to delete."""
+    return next(_forgettable(state, clock_ms), None) is not None
+
+
+def forget(state: StateTransaction, clock_ms: int) -> int:
+    """Deletes a bounded number of expired records. Returns the work done."""
+    doomed, work = sweeps.take(_forgettable(state, clock_ms), FORGOTTEN_WORK_MAX)
+    for row_key, row in doomed:
+        state.delete(row_key, row)
+    if doomed:
+        sweeps.move(state, _SWEEP, doomed[-1][0])
+    return work
+
+
+def _forgettable(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
+    if shards.is_moving(state):
+        return iter(())  # a move compares the rows of two cells
+    end = _prefix(max(0, clock_ms // REMEMBERED_MS - 1))
+    return state.scan(min(end, sweeps.place(state, _SWEEP, shards.ANSWERS)), end)

@@ -1,0 +1,132 @@
+"""Which shards a cell serves, and the shard of each row.
+
+    09 00                       a `CellRow`
+    09 01                       the status of each shard, one byte each
+    09 02 <move>                this cell's part of a move (`moves`)
+    09 03                       the shard map, or a copy of it (`directory`)
+    09 04 <to 2> <from 2>       the outbox channels that hold entries (`outbox`)
+    09 05                       the pause for a backup
+    09 06 <from 2>              the inbox of HOME
+    09 07 <shard 2>             the last move of a shard that this cell took part in
+    09 08                       the number above which new queues start, from the shards that arrived
+
+A shard's own rows lie in the spaces 04, 05, 06 and 03 04, in one range for each space and generation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+
+from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD, shard_of
+from kvraft.internal.v1 import cell_pb2
+from kvraft.machine.keys import prefix_end
+from kvraft.storage.interfaces import StateReader
+
+HOME = SHARDS
+"""Stands for the rows that stay in cell 0, such as keys and leases."""
+FEED = HOME + 1
+"""Stands for a cell's own push feed."""
+
+ABSENT, OWNED, LEAVING, FROZEN, INCOMING, CLEANING = range(6)
+"""Statuses of a shard in one cell."""
+SERVED = (OWNED, LEAVING)
+COMPLETE = (OWNED, LEAVING, FROZEN)
+
+CELL, TABLE, MOVES, MAP, CHANNELS, HOLD, HOME_INBOX, LAST_MOVE, SEQUENCE_FLOOR = (
+    bytes((9, number)) for number in range(9)
+)
+ANSWERS, SENT = b"\x03\x04", b"\x05"
+"""Followed by a generation of 4 bytes and a slot."""
+OWNERS, DUE = b"\x04", b"\x06"
+"""Followed by a slot."""
+
+_SLOT_AT = {0x04: 1, 0x05: 5, 0x06: 1}
+_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11}
+_PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
+
+
+def cell(state: StateReader) -> cell_pb2.CellRow | None:
+    """Returns this cell's identity, or None if the cluster is not sharded."""
+    row = state.get(CELL)
+    return None if row is None else cell_pb2.CellRow.FromString(row)
+
+
+def first_slot(shard: int) -> bytes:
+    """Returns the first slot of a shard, as it stands in keys."""
+    return (shard * SLOTS_PER_SHARD).to_bytes(2)
+
+
+def of_row(row_key: bytes) -> int | None:
+    """Returns the shard of a row that moves with its shard, and None for any other."""
+    at = len(ANSWERS) + 4 if row_key.startswith(ANSWERS) else _SLOT_AT.get(row_key[0])
+    return None if at is None else int.from_bytes(row_key[at : at + 2].ljust(2, b"\0")) // SLOTS_PER_SHARD
+
+
+def location(row_key: bytes) -> int | None:
+    """Like `of_row`, but returns HOME for keys and leases. None: every cell has its own such rows."""
+    return HOME if row_key[0] in (1, 2) else of_row(row_key)
+
+
+def _of_row_or_index(row_key: bytes) -> int | None:
+    if row_key[0] == _PUSH_FEED:
+        return shard_of(row_key[_PUSH_USER_AT:].partition(b"\0")[0].decode())
+    if row_key.startswith(CHANNELS):
+        return int.from_bytes(row_key[-2:])
+    at = _INDEXED_SLOT_AT.get(row_key[0])
+    return of_row(row_key) if at is None else int.from_bytes(row_key[at : at + 2]) // SLOTS_PER_SHARD
+
+
+def ranges(state: StateReader, shards: range, first_generation: int = 0) -> list[tuple[bytes, bytes]]:
+    """Returns the ranges that hold the rows of consecutive shards, in key order."""
+    prefixes = [
+        *_generations(state, ANSWERS, first_generation),
+        OWNERS,
+        *_generations(state, SENT, first_generation),
+        DUE,
+    ]
+    return [
+        (
+            prefix + first_slot(shards.start),
+            prefix_end(prefix) if shards.stop == SHARDS else prefix + first_slot(shards.stop),
+        )
+        for prefix in prefixes
+    ]
+
+
+def _generations(state: StateReader, space: bytes, first: int) -> Iterator[bytes]:
+    start = space + first.to_bytes(4)
+    while (found := next(state.scan(start, prefix_end(space)), None)) is not None:
+        prefix = found[0][: len(space) + 4]
+        yield prefix
+        start = prefix_end(prefix)
+
+
+def is_moving(state: StateReader) -> bool:
+    """Returns whether this cell takes part in a move."""
+    return next(state.scan(MOVES, prefix_end(MOVES)), None) is not None
+
+
+def served(state: StateReader, statuses: Container[int] = SERVED) -> StateReader:
+    """Returns a reader whose scans skip the rows and index entries of the shards that are not served."""
+    table = state.get(TABLE)
+    return state if table is None else _Filtered(state, table, statuses)
+
+
+class _Filtered:
+    __slots__ = ("_state", "_statuses", "_table")
+
+    def __init__(self, state: StateReader, table: bytes, statuses: Container[int]) -> None:
+        self._state = state
+        self._table = table
+        self._statuses = statuses
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._state.get(key)
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        for row in self._state.scan(start, end, reverse=reverse):
+            shard = _of_row_or_index(row[0])
+            if shard is None or self._table[shard] in self._statuses:
+                yield row

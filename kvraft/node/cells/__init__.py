@@ -1,0 +1,12 @@
+"""A node's part in a sharded cluster. `kvraft.machine.cells` has the replicated state.
+
+cells         the entry point: `Serving.cells`
+router        sends each command to the cell that owns it
+remote_rows   reads rows of other cells
+endpoint      serves the calls of other cells
+host          what the leader's tasks need from their node; the simulator has its own
+leading       runs the leader's tasks
+mover         drives moves
+courier       delivers the cross-shard outbox
+replicator    copies the map, auth rows and revocations from cell 0, and ends orphaned sessions
+"""

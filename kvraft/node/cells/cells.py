@@ -1,0 +1,257 @@
+"""A node as a member of a cell: `Serving.cells`. In an unsharded cluster it does nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import secrets
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
+from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest, ReadRowsResponse
+from kvraft.machine.cells import copies, shards
+from kvraft.machine.cells.tracker import Tracker
+from kvraft.machine.results import Answer
+from kvraft.machine.users import keys
+from kvraft.machine.users.space import Touched
+from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
+from kvraft.node.cells import host, router
+from kvraft.node.cells.endpoint import Endpoint
+from kvraft.node.cells.remote_rows import RemoteRows
+from kvraft.node.initial_members import AddressBook
+from kvraft.node.proposals import OnAnswer
+from kvraft.raft.configuration import Configuration
+from kvraft.storage.interfaces import StateReader, StateView
+from kvraft.v1.cell_pb2 import CellStatus, ShardMap
+
+if TYPE_CHECKING:
+    from kvraft.node.node import Node
+
+T = TypeVar("T")
+_RETRY_S = 0.05
+
+
+class Links(Protocol):
+    """Calls to other cells. Each makes one attempt, and raises RequestError."""
+
+    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool) -> Answer: ...
+
+    async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse: ...
+
+    async def describe(self, cell_id: int) -> DescribeResponse: ...
+
+    def failing_since_s(self, cell_id: int) -> float | None:
+        """Returns since when every call to a cell has failed, by the monotonic clock."""
+        ...
+
+    def introduce(self, cell_id: int, peer_addresses: Sequence[str]) -> None:
+        """Uses these addresses for a cell until the map's entry for it changes."""
+        ...
+
+
+class Cells:
+    """Implements `router.RoutingHost`."""
+
+    links: Links
+    """Set by the server before the node serves."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self.cell_id = 0
+        """As configured."""
+        self.endpoint = Endpoint(node, self, AddressBook(Configuration(), {}))
+        self.freeze_seconds = Histogram(REQUEST_SECONDS)
+        self.proxied = Counter[str]()
+        """Calls to other cells for clients, by kind."""
+        self.on_lost_shards: set[Callable[[], None]] = set()
+        """Called after this cell has stopped serving some shards."""
+        self._map_row: bytes | None = None
+        self._map = ShardMap()
+        self._changed = asyncio.Event()
+        self._refreshing: asyncio.Task[None] | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        node.replica.applying.on_cells_changed = self._on_changed
+
+    # --- ownership ------------------------------------------------------------------------------
+
+    @property
+    def is_sharded(self) -> bool:
+        """Whether this node has applied that its Raft group is a cell."""
+        return self._node.replica.machine.shards is not None
+
+    @property
+    def refusal(self) -> RequestError | None:
+        """The error for every call for data while this cell waits to be added to its cluster."""
+        if not self.cell_id or self.is_sharded:
+            return None
+        return RequestError.of(
+            Reason.NO_LEADER, f"cell {self.cell_id} has not been added with `kvctl cell add`"
+        )
+
+    @property
+    def has_frozen_shards(self) -> bool:
+        """Whether a move is pausing some shards of this cell."""
+        return shards.FROZEN in (self._node.replica.machine.shards or b"")
+
+    def serves(self, owner_id: str) -> bool:
+        """Returns whether this cell serves a user or group, as far as this node has applied."""
+        table = self._node.replica.machine.shards
+        return table is None or table[shard_of(owner_id)] in shards.SERVED
+
+    def owner_of(self, owner_id: str) -> int:
+        """Returns the cell of a user or group by this node's map, which may be stale."""
+        return self.shard_map().owners[shard_of(owner_id)] if self.is_sharded else self.cell_id
+
+    def shard_map(self) -> ShardMap:
+        row = self.state.get(shards.MAP)
+        if row != self._map_row:
+            self._map_row = row
+            self.learn(ShardMap.FromString(row or b""))
+        return self._map
+
+    def learn(self, shard_map: ShardMap) -> None:
+        """Uses a map if it is newer than the known one."""
+        if shard_map.version > self._map.version:
+            self._map = shard_map
+
+    async def refresh_map(self) -> None:
+        if self._refreshing is None or self._refreshing.done():
+            self._refreshing = self._spawn(self._read_map())
+        await asyncio.wait((self._refreshing,), timeout=_RETRY_S)
+
+    async def _read_map(self) -> None:
+        with suppress(RequestError):
+            self.learn(await host.read_map(self))
+
+    async def refresh_auth(self) -> None:
+        """Makes this node's auth rows as new as those of cell 0. Raises RequestError."""
+        if self.cell_id and self.is_sharded:
+            await self._node.fresh()
+            current = (await self.read_rows(0, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
+            if current != (self.state.get(keys.AUTH) or b""):
+                everything = {"start": copies.AUTH_ROWS[0], "end": copies.AUTH_ROWS[1], "limit": 1 << 20}
+                (page,) = (await self.read_rows(0, ReadRowsRequest(ranges=[everything]))).pages
+                if not page.more:
+                    await host.apply(
+                        self, self.cell_id, CellCommand(copy_auth={"rows": list[StateRow](page.rows)})
+                    )
+
+    async def read(self, read: Callable[[StateReader], T]) -> T:
+        """Runs a read of a fresh state that may need rows of other cells (`remote_rows`). It may run several
+        times. Raises RequestError."""
+        if not self.is_sharded:
+            return read(self.state)
+        deadline_s = self.now_s() + router.PATIENCE_S
+        while True:
+            try:
+                return await RemoteRows(self, is_fresh=True).run(read)
+            except RequestError as error:
+                if error.reason.action == "give up" or self.now_s() >= deadline_s:
+                    raise
+            await self.refresh_map()
+            await self.wait(_RETRY_S)
+
+    # --- writes ---------------------------------------------------------------------------------
+
+    def submit(self, command: bytes, *, grows_state: bool, work: int, on_answer: OnAnswer) -> None:
+        """Applies a client's command in the cells that own its parts."""
+
+        async def run() -> None:
+            try:
+                on_answer(await router.route(self, command, grows_state=grows_state, work=work))
+            except RequestError as error:
+                on_answer(error)
+
+        self._spawn(run())
+
+    def _spawn(self, call: Awaitable[None]) -> asyncio.Task[None]:
+        async def run() -> None:
+            try:
+                await call
+            except Exception as error:  # noqa: BLE001 - a storage error or a bug, which stops the node
+                self._node.fail(error)
+
+        task = asyncio.get_running_loop().create_task(run(), context=contextvars.Context())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    # --- as a host ------------------------------------------------------------------------------
+
+    @property
+    def state(self) -> StateReader:
+        return self._node.state
+
+    @property
+    def revision(self) -> int:
+        return self._node.revision
+
+    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+        if cell_id == self.cell_id:
+            return await self.endpoint.propose(command, grows_state=grows_state, work=work)
+        self.proxied["write"] += 1
+        return await self.links.propose(cell_id, command, grows_state=grows_state)
+
+    async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
+        if cell_id == self.cell_id:
+            return await self.endpoint.read_rows(request)
+        return await self.links.read_rows(cell_id, request)
+
+    async def describe(self, cell_id: int) -> CellStatus:
+        response = await (
+            self.endpoint.describe() if cell_id == self.cell_id else self.links.describe(cell_id)
+        )
+        return response.status
+
+    async def moment(self) -> StateView:
+        return await self._node.moment()
+
+    async def track(self, moving: range) -> tuple[StateView, Tracker]:
+        trackers: list[Tracker] = []
+        view = await self._node.moment(lambda: trackers.append(self._node.replica.machine.track(moving)))
+        return view, trackers[0]
+
+    def untrack(self, tracker: Tracker) -> bool:
+        return self._node.replica.machine.untrack(tracker)
+
+    def note_pause(self, seconds: float) -> None:
+        self.freeze_seconds.note(seconds)
+
+    @staticmethod
+    def now_s() -> float:
+        return time.monotonic()
+
+    @staticmethod
+    def random_key() -> bytes:
+        return secrets.token_bytes(16)
+
+    def failing_since_s(self, cell_id: int) -> float | None:
+        return None if cell_id == self.cell_id else self.links.failing_since_s(cell_id)
+
+    @staticmethod
+    async def together(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
+        await (calls[0]() if len(calls) == 1 else asyncio.gather(*(call() for call in calls)))
+
+    async def wait(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._changed.wait()
+
+    @property
+    def changes(self) -> asyncio.Event:
+        """Is set by the next change that `wait` waits for."""
+        return self._changed
+
+    def _on_changed(self, touched: Touched) -> None:
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+        if touched.lost_shards:
+            for callback in list(self.on_lost_shards):
+                callback()

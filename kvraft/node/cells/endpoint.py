@@ -1,0 +1,94 @@
+"""Serves the calls of cells, including this node's own."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from kvraft.api.errors import RequestError
+from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest, ReadRowsResponse
+from kvraft.machine.cells import moves, outbox
+from kvraft.machine.results import Answer
+from kvraft.node.cells import remote_rows
+from kvraft.node.initial_members import AddressBook
+
+if TYPE_CHECKING:
+    from kvraft.node.cells.cells import Cells
+    from kvraft.node.node import Node
+
+CHANNELS_COUNTED_MAX = 10_000
+
+
+class Endpoint:
+    """Every method raises RequestError."""
+
+    def __init__(self, node: Node, cells: Cells, address_book: AddressBook) -> None:
+        self._node = node
+        self._cells = cells
+        self.address_book = address_book
+
+    @property
+    def leader_address(self) -> str:
+        """The peer address of this cell's leader, or an empty string."""
+        leader_id = self._node.leader_id
+        leader = None if leader_id is None else self._node.members.member(leader_id)
+        return "" if leader is None else self.address_book.addresses_of(leader).peer_address
+
+    async def propose(self, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+        """Proposes a command in this cell, without routing it."""
+        done: asyncio.Future[Answer | RequestError] = asyncio.get_running_loop().create_future()
+
+        def on_answer(answer: Answer | RequestError) -> None:
+            if not done.done():
+                done.set_result(answer)
+
+        node = self._node
+        node.replica.submit(
+            command, grows_state=grows_state, now_ms=node.now_ms(), on_answer=on_answer, work=work
+        )
+        node.gather()
+        if isinstance(answer := await done, RequestError):
+            raise answer
+        return answer
+
+    async def read_rows(self, request: ReadRowsRequest) -> ReadRowsResponse:
+        """Reads rows linearizably."""
+        await self._fresh()
+        response = remote_rows.serve(self._node.state, request)
+        response.revision = self._node.revision
+        return response
+
+    async def describe(self) -> DescribeResponse:
+        """Returns this cell's status."""
+        await self._fresh()
+        node, response = self._node, DescribeResponse(joined=self._cells.is_sharded)
+        status, state = response.status, node.state
+        status.cell.cell_id = self._cells.cell_id
+        for member in node.members.records:
+            addresses = self.address_book.addresses_of(member)
+            status.cell.members.add(
+                node_id=member.node_id,
+                client_address=addresses.client_address,
+                peer_address=addresses.peer_address,
+            )
+        status.leader_id, status.revision = node.leader_id or 0, node.revision
+        status.feature_level = node.feature_level
+        status.time.FromMilliseconds(node.time_ms())
+        channels = (outbox.find(state, *each) for each in islice(outbox.waiting(state), CHANNELS_COUNTED_MAX))
+        status.outbox_entries = sum(each.last - each.confirmed for each in channels)
+        for row in moves.scan(state):
+            move = row.move
+            status.moves.add(
+                move_id=move.move_id,
+                first_shard=move.first_shard,
+                shard_count=move.shard_count,
+                phase=row.phase,
+                rows=row.rows,
+            ).phase_time.FromMilliseconds(row.phase_ms)
+        return response
+
+    async def _fresh(self) -> None:
+        await self._node.fresh()
+        if (refusal := self._node.refusal) is not None:
+            raise refusal

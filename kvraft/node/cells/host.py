@@ -1,0 +1,98 @@
+"""What the tasks of a cell's leader need from their node. They use no other clock, I/O or concurrency."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from kvraft.internal.v1.cell_pb2 import CellCommand
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.cells import shards
+from kvraft.machine.cells.tracker import Tracker
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.node.refusals import request_error
+from kvraft.storage.interfaces import StateReader, StateView
+from kvraft.v1.cell_pb2 import CellStatus, ShardMap
+
+
+class Host(Protocol):
+    """A node of a cell. A call to a cell, including this one, makes one attempt and raises RequestError."""
+
+    @property
+    def cell_id(self) -> int: ...
+
+    @property
+    def state(self) -> StateReader:
+        """The applied state, until the next await."""
+        ...
+
+    @property
+    def revision(self) -> int: ...
+
+    def shard_map(self) -> ShardMap:
+        """Returns the newest map that this node knows, which must not be changed."""
+        ...
+
+    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+        """Returns the result of a command, even a failure. This node's state includes one of its own cell."""
+        ...
+
+    async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
+        """Reads rows linearizably."""
+        ...
+
+    async def describe(self, cell_id: int) -> CellStatus:
+        """Returns a cell's status."""
+        ...
+
+    async def moment(self) -> StateView:
+        """Returns the state at the end of a log entry, to be closed."""
+        ...
+
+    async def track(self, moving: range) -> tuple[StateView, Tracker]:
+        """Like `moment`, and records every later change to these shards."""
+        ...
+
+    def untrack(self, tracker: Tracker) -> bool:
+        """Stops recording. Returns False if changes may have been missed."""
+        ...
+
+    def note_pause(self, seconds: float) -> None:
+        """Records how long a move paused its shards."""
+        ...
+
+    def now_s(self) -> float:
+        """Returns the monotonic time."""
+        ...
+
+    async def wait(self, seconds: float) -> None:
+        """Waits until the map, the auth rows, a move or the outbox may have changed, or for this long."""
+        ...
+
+
+async def apply_all(host: Host, cell_id: int, commands: Sequence[CellCommand]) -> Sequence[Answer]:
+    """Proposes commands as one list and returns their results. Raises RequestError."""
+    listed = Command()
+    for command in commands:
+        listed.list.commands.add(cell=command)
+    answer = await host.propose(cell_id, listed.SerializeToString(), grows_state=any(map(_grows, commands)))
+    assert isinstance(answer.result, ListResult), answer
+    return answer.result.answers
+
+
+def _grows(command: CellCommand) -> bool:
+    return command.HasField("deliver") or (command.shard.step == command.shard.STEP_IMPORT)
+
+
+async def apply(host: Host, cell_id: int, *commands: CellCommand) -> None:
+    """Like `apply_all`, but raises RequestError if one of them fails."""
+    for answer in await apply_all(host, cell_id, commands):
+        if isinstance(answer.result, Failed):
+            raise request_error(answer.result)
+
+
+async def read_map(host: Host) -> ShardMap:
+    """Reads the map linearizably from cell 0. Raises RequestError."""
+    response = await host.read_rows(0, ReadRowsRequest(keys=[shards.MAP]))
+    return ShardMap.FromString(response.rows[0].value)

@@ -1,0 +1,96 @@
+"""Runs the tasks of a cell's leader for as long as this node leads."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import structlog
+
+from kvraft.api.errors import RequestError
+from kvraft.node.cells import mover, replicator
+from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.courier import Courier
+from kvraft.node.serving import Serving
+from kvraft.v1.cell_pb2 import CELL_STATE_REMOVED
+
+LOOK_S = 0.25
+IDLE_S, LEASES_S, MEMBERS_S = 0.5, 0.5, 2.0
+_RETRY_S_MIN, _RETRY_S_MAX = 0.02, 1.0
+_LOGGED_S = 10.0
+
+_log = structlog.get_logger(__name__)
+Step = Callable[[], Awaitable[bool]]
+"""Does some work, and returns whether more may be ready. Raises RequestError."""
+
+
+async def run(node: Serving) -> None:
+    """Runs until it is cancelled. Raises what stops the node."""
+    cells = node.cells
+    tasks: dict[tuple[int, str], asyncio.Task[None]] = {}
+    try:
+        while True:
+            is_leading = cells.is_sharded and node.knows_all_committed and node.refusal is None
+            wanted = {(node.term, name): make for name, make in _tasks(cells).items()} if is_leading else {}
+            for key, task in list(tasks.items()):
+                if task.done():
+                    task.result()
+                if key not in wanted:
+                    tasks.pop(key).cancel()
+            for key in wanted.keys() - tasks.keys():
+                tasks[key] = asyncio.create_task(wanted[key](key[1]))
+            await asyncio.sleep(LOOK_S if cells.is_sharded or cells.cell_id else 2 * LOOK_S)
+    finally:
+        for task in tasks.values():
+            task.cancel()
+
+
+def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]]:
+    tasks = {
+        "moving shards out": partial(_repeat, cells, partial(mover.send_shards, cells), None),
+        "moving shards in": partial(_repeat, cells, partial(mover.clean_up, cells), None),
+        "checking leases": partial(_repeat, cells, replicator.LeaseWatch(cells).poll, LEASES_S),
+    }
+    for cell in cells.shard_map().cells:
+        cell_id = cell.cell_id
+        if cell.state == CELL_STATE_REMOVED:
+            continue
+        tasks[f"delivering to cell {cell_id}"] = partial(
+            _repeat, cells, Courier(cells, cell_id).deliver, None
+        )
+        if cells.cell_id == 0:
+            update = partial(replicator.update_members, cells, cell_id)
+            tasks[f"listing the members of cell {cell_id}"] = partial(_repeat, cells, update, MEMBERS_S)
+        if cells.cell_id == 0 and cell_id:
+            replicate = replicator.Replicator(cells, cell_id).replicate
+            tasks[f"updating cell {cell_id}"] = partial(_repeat, cells, replicate, None)
+    return tasks
+
+
+async def _repeat(cells: Cells, step: Step, interval_s: float | None, name: str) -> None:
+    """Takes steps. Without `interval_s`, an idle task waits for a change of the cell's state."""
+    retry_s, logged_s = _RETRY_S_MIN, -_LOGGED_S
+    while True:
+        changed = cells.changes
+        try:
+            has_more = await step()
+        except RequestError as error:
+            if retry_s >= _RETRY_S_MAX and cells.now_s() - logged_s >= _LOGGED_S:
+                logged_s = cells.now_s()
+                _log.warning("a cell task keeps failing", task=name, error=str(error))
+            # Frozen shards wait for this task, so only a failure that persists slows it down.
+            await asyncio.sleep(_RETRY_S_MIN if cells.has_frozen_shards else retry_s)
+            retry_s = min(2 * retry_s, _RETRY_S_MAX)
+            continue
+        if has_more:
+            continue
+        retry_s = _RETRY_S_MIN
+        if interval_s is not None:
+            await asyncio.sleep(interval_s)
+            continue
+        with suppress(TimeoutError):
+            async with asyncio.timeout(IDLE_S):
+                await changed.wait()

@@ -1,0 +1,128 @@
+"""Runs a synchronous read over rows that may be in other cells.
+
+The read runs against a reader that notes each row that it lacks and reports it as absent. Those rows are
+fetched, one call for each cell, and the read runs again until it lacks nothing. Rows of different cells or
+rounds are not from one revision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import TypeVar
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
+from kvraft.machine.cells import shards
+from kvraft.node.cells.host import Host
+from kvraft.storage.interfaces import StateReader
+
+RESPONSE_BYTES_MAX = 4 << 20
+ROUNDS_MAX = 20
+_FIRST_LIMIT, _LIMIT_FACTOR, _LIMIT_MAX = 8, 8, 32_768
+
+T = TypeVar("T")
+_Range = tuple[bytes, bytes, bool]
+
+
+class RemoteRows:
+    """A `StateReader` over all cells. A scan must stay within one shard."""
+
+    def __init__(self, host: Host, *, is_fresh: bool) -> None:
+        """`is_fresh`: this node's state may be used for the shards that it serves."""
+        self._host = host
+        self._is_fresh = is_fresh
+        self._rows: dict[bytes, bytes | None] = {}
+        self._pages: dict[_Range, ReadRowsResponse.Page] = {}
+        self._missing_keys: dict[bytes, None] = {}
+        self._missing_ranges: dict[_Range, int] = {}
+        self.used: dict[bytes, bytes] = {}
+        """The fetched rows that the last run has read."""
+
+    async def run(self, read: Callable[[StateReader], T]) -> T:
+        """Returns the result of the first run that lacks nothing. Raises RequestError, or what it raises."""
+        for _ in range(ROUNDS_MAX):
+            self._missing_keys, self._missing_ranges, self.used = {}, {}, {}
+            try:
+                result = read(self)
+            except (RequestError, AssertionError):
+                if not self._missing_keys and not self._missing_ranges:
+                    raise
+            else:
+                if not self._missing_keys and not self._missing_ranges:
+                    return result
+            await self._fetch()
+        raise RequestError.of(Reason.OVERLOADED, "the request reads too much from other cells")
+
+    def _is_local(self, key: bytes) -> bool:
+        shard, table = shards.location(key), self._host.state.get(shards.TABLE)
+        return shard is None or table is None or (self._is_fresh and table[shard] in shards.SERVED)
+
+    def get(self, key: bytes) -> bytes | None:
+        if self._is_local(key):
+            return self._host.state.get(key)
+        if key not in self._rows:
+            self._missing_keys[key] = None
+        elif (row := self._rows[key]) is not None:
+            self.used[key] = row
+            return row
+        return None
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        if self._is_local(start):
+            yield from self._host.state.scan(start, end, reverse=reverse)
+            return
+        wanted = start, end or b"", reverse
+        page = self._pages.get(wanted)
+        for row in () if page is None else page.rows:
+            self.used[row.key] = row.value
+            yield row.key, row.value
+        if page is None or page.more:
+            limit = _FIRST_LIMIT if page is None else _LIMIT_FACTOR * len(page.rows)
+            self._missing_ranges[wanted] = min(limit, _LIMIT_MAX)
+
+    async def _fetch(self) -> None:
+        owners, requests = [*self._host.shard_map().owners, 0], dict[int, ReadRowsRequest]()
+
+        def request_for(key: bytes) -> ReadRowsRequest:
+            return requests.setdefault(owners[shards.location(key) or 0], ReadRowsRequest())
+
+        for key in self._missing_keys:
+            request_for(key).keys.append(key)
+        for (start, end, reverse), limit in self._missing_ranges.items():
+            request_for(start).ranges.add(start=start, end=end, reverse=reverse, limit=limit)
+        for cell_id, request in requests.items():
+            response = await self._host.read_rows(cell_id, request)
+            self._rows.update(
+                (row.key, row.value if row.HasField("value") else None) for row in response.rows
+            )
+            for wanted, page in zip(request.ranges, response.pages, strict=False):
+                self._pages[wanted.start, wanted.end, wanted.reverse] = page
+
+
+def serve(state: StateReader, request: ReadRowsRequest) -> ReadRowsResponse:
+    """Reads the rows of a request from a fresh state. Raises RequestError unless the cell serves them all."""
+    table, response, bytes_left = state.get(shards.TABLE), ReadRowsResponse(), RESPONSE_BYTES_MAX
+    for key in (*request.keys, *(each.start for each in request.ranges)):
+        shard = shards.location(key)
+        if table is None or (shard is not None and table[shard] not in shards.SERVED):
+            raise RequestError.of(Reason.SHARD_MOVED)
+    for key in request.keys:
+        if bytes_left <= 0:
+            return response
+        row = state.get(key)
+        response.rows.add(key=key, value=row)
+        bytes_left -= len(key) + len(row or b"")
+    for each in request.ranges:
+        if bytes_left <= 0:
+            break
+        page = response.pages.add()
+        for key, row in state.scan(each.start, each.end, reverse=each.reverse):
+            if len(page.rows) == each.limit or bytes_left <= 0:
+                page.more = True
+                break
+            page.rows.add(key=key, value=row)
+            bytes_left -= len(key) + len(row)
+    return response

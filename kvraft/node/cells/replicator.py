@@ -1,0 +1,109 @@
+"""Keeps the other cells up to date with cell 0, on the leaders."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.machine import keys as machine_keys
+from kvraft.machine import leases
+from kvraft.machine.cells import copies, directory, shards
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.machine import read_memory
+from kvraft.machine.users import keys
+from kvraft.node.cells.host import Host, apply
+from kvraft.storage.interfaces import StateReader
+
+REVOCATIONS_MAX = 1_000
+LEASES_MAX = 5_000
+"""Looked up in one poll."""
+_DIGEST_BYTES = 16
+
+
+def auth_copy(state: StateReader) -> CellCommand:
+    """Returns the command that copies the auth rows of cell 0."""
+    return CellCommand(
+        copy_auth={"rows": [StateRow(key=key, value=row) for key, row in state.scan(*copies.AUTH_ROWS)]}
+    )
+
+
+class Replicator:
+    """Sends what has changed in cell 0 to one cell. A new leader sends everything again."""
+
+    def __init__(self, host: Host, cell_id: int) -> None:
+        self._host = host
+        self._cell_id = cell_id
+        self._version = self._auth_revision = 0
+        self._revoked_from = keys.REVOCATION_INDEX
+        """The revocations before this index key have been sent."""
+        self._sent: set[tuple[bytes, bytes]] = set()
+        """And these later ones, from a millisecond in which more could be recorded."""
+
+    async def replicate(self) -> bool:
+        """Returns whether there was anything to send. Raises RequestError."""
+        state, commands = self._host.state, []
+        shard_map, auth_revision = directory.read(state), copies.auth_revision(state)
+        if auth_revision != self._auth_revision:
+            commands.append(auth_copy(state))
+        indexed = state.scan(self._revoked_from, prefix_end(keys.REVOCATION_INDEX))
+        records = ((key, state.get(keys.REVOCATION + key[-_DIGEST_BYTES:]) or b"") for key, _ in indexed)
+        revoked = list(islice((each for each in records if each not in self._sent), REVOCATIONS_MAX))
+        if revoked:
+            rows = [StateRow(key=key[-_DIGEST_BYTES:], value=row) for key, row in revoked]
+            commands.append(CellCommand(merge_revocations={"rows": rows}))
+        if shard_map.version != self._version:
+            commands.append(CellCommand(copy_map=shard_map))
+        if not commands:
+            return False
+        now_key = keys.REVOCATION_INDEX + read_memory(state)[1].to_bytes(8)
+        await apply(self._host, self._cell_id, *commands)
+        self._version, self._auth_revision = shard_map.version, auth_revision
+        if revoked:
+            self._revoked_from = min(now_key, revoked[-1][0][:-_DIGEST_BYTES])
+            self._sent = {each for each in (*self._sent, *revoked) if each[0] >= self._revoked_from}
+        return True
+
+
+async def update_members(host: Host, cell_id: int) -> bool:
+    """Records a cell's current members in the map. Always returns False. Raises RequestError."""
+    found = (await host.describe(cell_id)).cell
+    known = directory.find_cell(directory.read(host.state), cell_id)
+    if known is not None and found.members and found.members != known.members:
+        await apply(host, 0, CellCommand(change_map={"put_cell": found}))
+    return False
+
+
+class LeaseWatch:
+    """Ends the sessions whose leases have ended in cell 0, which itself can end only those it serves."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._start = keys.LEASE_SLOTS[0]
+
+    async def poll(self) -> bool:
+        """Checks the next leases. Returns whether any had ended. Raises RequestError."""
+        host, lease_ids = self._host, list[int]()
+        state, revision = shards.served(host.state), host.revision
+        while len(lease_ids) < LEASES_MAX and (
+            found := next(state.scan(self._start, keys.LEASE_SLOTS[1]), None)
+        ):
+            lease_ids.append(keys.slot_of_lease_row(found[0])[0])
+            self._start = keys.lease_slot_range(lease_ids[-1])[1]
+        if len(lease_ids) < LEASES_MAX:
+            self._start = keys.LEASE_SLOTS[0]
+        if not lease_ids:
+            return False
+        response = await host.read_rows(0, ReadRowsRequest(keys=map(machine_keys.lease_key, lease_ids)))
+        ended = [
+            lease_id
+            for lease_id, row in zip(lease_ids, response.rows, strict=True)
+            if not row.HasField("value") or leases.Lease.of_row(lease_id, row.value).is_ending
+        ]
+        if ended:
+            await apply(
+                host,
+                host.cell_id,
+                CellCommand(end_sessions={"lease_ids": ended, "through_revision": revision}),
+            )
+        return bool(ended)

@@ -1,0 +1,52 @@
+"""Results and errors as they travel between cells."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import chain
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_peer_pb2 import CellReply, ProposeResponse
+from kvraft.machine.answers import decode_answer, encode_answer
+from kvraft.machine.results import Answer, Failed, ListResult
+
+
+def _parts(answer: Answer) -> tuple[Answer, ...]:
+    return answer.result.answers if isinstance(answer.result, ListResult) else (answer,)
+
+
+def encode(answer: Answer) -> ProposeResponse:
+    """Returns the response that carries a result."""
+    response = ProposeResponse(answer=encode_answer(answer))
+    for position, part in enumerate(_parts(answer)):
+        if isinstance(failed := part.result, Failed) and (failed.name or failed.metadata):
+            response.details.add(
+                position=position, name=failed.name, metadata=chain.from_iterable(failed.metadata)
+            )
+    return response
+
+
+def decode(response: ProposeResponse) -> Answer:
+    """Returns the result in a response."""
+    answer = decode_answer(response.answer)
+    for detail in response.details:
+        part = _parts(answer)[detail.position]
+        assert isinstance(part.result, Failed), part
+        metadata = tuple(zip(detail.metadata[::2], detail.metadata[1::2], strict=True))
+        part.result = replace(part.result, name=detail.name, metadata=metadata)
+    return answer
+
+
+def fill_error(reply: CellReply, error: RequestError) -> None:
+    """Reports a failed call."""
+    reply.error.reason, reply.error.message = error.reason.name, str(error)
+    reply.error.maybe_applied = error.applied == "unknown"
+
+
+def error_of(reply: CellReply) -> RequestError | None:
+    """Returns the error of a failed call."""
+    if not reply.HasField("error"):
+        return None
+    reason = Reason.__members__.get(reply.error.reason, Reason.INTERNAL)
+    return RequestError(reason, reply.error.message, applied="unknown" if reply.error.maybe_applied else "no")

@@ -1,0 +1,172 @@
+"""Calls to other cells, on their peer ports. Any node of a cell serves them, and its leader is preferred."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import grpc.aio
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import cell_peer_pb2
+from kvraft.internal.v1.cell_peer_pb2 import CellEnvelope, CellReply
+from kvraft.internal.v1.cell_peer_pb2_grpc import CellPeerServiceStub
+from kvraft.machine.cells import directory, shards
+from kvraft.machine.results import Answer
+from kvraft.node.cells.cells import Cells
+from kvraft.peers import cell_answers, channels
+from kvraft.tls.credentials import CallerCredentials
+from kvraft.wire.transports import TransportSetting
+
+CALL_S = 3.0
+"""The deadline of one attempt."""
+PROBE_S = 0.5
+"""The same for a cell that has been failing for longer than that."""
+CONNECT_S = 0.5
+
+
+@dataclass(slots=True)
+class _Cell:
+    listed: list[str] = field(default_factory=list)
+    """Its addresses in the map."""
+    addresses: list[str] = field(default_factory=list)
+    preferred: str = ""
+    failing_since_s: float | None = None
+
+
+class CellLinks:
+    """Implements `kvraft.node.cells.cells.Links`."""
+
+    def __init__(
+        self,
+        cells: Cells,
+        cluster_name: str,
+        credentials: CallerCredentials | None,
+        transport: TransportSetting,
+    ) -> None:
+        self._cells = cells
+        self._cluster_name = cluster_name
+        self._open: Callable[[str], grpc.aio.Channel] = lambda address: channels.channel(
+            address, credentials, transport
+        )
+        self._known: dict[int, _Cell] = {}
+        self._stubs: dict[str, tuple[grpc.aio.Channel, CellPeerServiceStub]] = {}
+        self._closing: set[asyncio.Task[None]] = set()
+
+    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool) -> Answer:
+        request = cell_peer_pb2.ProposeRequest(command=command, grows_state=grows_state)
+        return cell_answers.decode(await self.call(cell_id, "Propose", request, changes_state=True))
+
+    async def read_rows(
+        self, cell_id: int, request: cell_peer_pb2.ReadRowsRequest
+    ) -> cell_peer_pb2.ReadRowsResponse:
+        response: cell_peer_pb2.ReadRowsResponse = await self.call(cell_id, "ReadRows", request)
+        return response
+
+    async def describe(self, cell_id: int) -> cell_peer_pb2.DescribeResponse:
+        response: cell_peer_pb2.DescribeResponse = await self.call(
+            cell_id, "Describe", cell_peer_pb2.DescribeRequest()
+        )
+        return response
+
+    def failing_since_s(self, cell_id: int) -> float | None:
+        return self._cell(cell_id).failing_since_s
+
+    def introduce(self, cell_id: int, peer_addresses: Sequence[str]) -> None:
+        cell = self._cell(cell_id)
+        cell.addresses, cell.preferred, cell.failing_since_s = list(peer_addresses), "", None
+
+    def envelope(self, cell_id: int) -> CellEnvelope:
+        """Returns the credentials for a call to a cell."""
+        own = shards.cell(self._cells.state)
+        secret = b"" if own is None else own.secret
+        return CellEnvelope(cell_id=cell_id, secret=secret, cluster_name=self._cluster_name)
+
+    async def connect(self, cell_id: int) -> tuple[str, CellPeerServiceStub]:
+        """Returns a node of a cell that accepts connections. Raises RequestError."""
+        cell = self._cell(cell_id)
+        for _ in cell.addresses:
+            address = cell.preferred = cell.preferred or cell.addresses[0]
+            if address not in self._stubs:
+                channel = self._open(address)
+                self._stubs[address] = channel, CellPeerServiceStub(channel)
+            channel, stub = self._stubs[address]
+            try:
+                async with asyncio.timeout(CONNECT_S):
+                    await channel.channel_ready()
+            except (TimeoutError, grpc.aio.BaseError):
+                self.note_failure(cell_id, address)
+            else:
+                return address, stub
+        raise RequestError.of(Reason.NO_LEADER, f"no node of cell {cell_id} can be reached")
+
+    async def call(self, cell_id: int, method: str, request: Any, *, changes_state: bool = False) -> Any:
+        """Makes one unary call, whose messages have an `envelope` and a `reply`. Raises RequestError."""
+        address, stub = await self.connect(cell_id)
+        request.envelope.CopyFrom(self.envelope(cell_id))
+        failing_s = self.failing_since_s(cell_id)
+        is_down = failing_s is not None and time.monotonic() - failing_s > CALL_S
+        try:
+            response = await getattr(stub, method)(request, timeout=PROBE_S if is_down else CALL_S)
+        except grpc.aio.AioRpcError as error:
+            self.note_failure(cell_id, address)
+            what = f"the call to cell {cell_id} failed with {error.code().name}"
+            raise (
+                errors.outcome_unknown(what) if changes_state else RequestError.of(Reason.NO_LEADER, what)
+            ) from None
+        self.note_reply(cell_id, address, response.reply)
+        return response
+
+    def note_reply(self, cell_id: int, address: str, reply: CellReply) -> None:
+        """Learns a cell's leader from a reply. Raises its error, if it has one."""
+        cell, error = self._cell(cell_id), cell_answers.error_of(reply)
+        if error is not None and error.reason.action == "repeat elsewhere":
+            self.note_failure(cell_id, address)
+        elif error is None or error.applied == "no":
+            cell.failing_since_s = None
+        if reply.leader_address in cell.addresses and (error is None or error.reason is Reason.NOT_LEADER):
+            cell.preferred = reply.leader_address
+        if error is not None:
+            raise error
+
+    def note_failure(self, cell_id: int, address: str) -> None:
+        """Makes the next call to a cell try another node."""
+        cell = self._cell(cell_id)
+        cell.failing_since_s = cell.failing_since_s or time.monotonic()
+        if cell.preferred == address and address in cell.addresses:
+            cell.preferred = cell.addresses[(cell.addresses.index(address) + 1) % len(cell.addresses)]
+
+    def _cell(self, cell_id: int) -> _Cell:
+        cell = self._known.setdefault(cell_id, _Cell())
+        found = directory.find_cell(self._cells.shard_map(), cell_id)
+        listed = [] if found is None else [member.peer_address for member in found.members]
+        if listed != cell.listed:
+            cell.listed = cell.addresses = listed
+            cell.preferred = cell.preferred if cell.preferred in listed else ""
+        return cell
+
+    def connect_anew(self) -> None:
+        """Makes later calls use new connections, with the current certificate."""
+        stubs, self._stubs = self._stubs, {}
+        for channel, _ in stubs.values():
+            task = asyncio.create_task(self._close_later(channel))
+            self._closing.add(task)
+            task.add_done_callback(self._closing.discard)
+
+    @staticmethod
+    async def _close_later(channel: grpc.aio.Channel) -> None:
+        try:
+            await asyncio.sleep(CALL_S)
+        finally:
+            await channel.close()
+
+    async def close(self) -> None:
+        """Closes all connections."""
+        for task in self._closing:
+            task.cancel()
+        await asyncio.gather(*(channel.close() for channel, _ in self._stubs.values()))

@@ -1,0 +1,85 @@
+"""CellPeerService: authenticates the calls of other cells and passes them to the node."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import cell_peer_pb2, cell_peer_pb2_grpc
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.cells import shards
+from kvraft.node.serving import Serving
+from kvraft.peers import cell_answers
+from kvraft.raft.types import Term
+
+
+class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
+    """Serves one node."""
+
+    def __init__(
+        self, node: Serving, cluster_name: str, check_commands: Callable[[Sequence[bytes], Term], None]
+    ) -> None:
+        """`check_commands` raises RequestError for a command that must not enter the log."""
+        self._node = node
+        self._cluster_name = cluster_name
+        self._check_commands = check_commands
+
+    async def Propose(self, request: cell_peer_pb2.ProposeRequest, _context: Any) -> Any:
+        async def propose() -> cell_peer_pb2.ProposeResponse:
+            self._check_commands([request.command], self._node.term)
+            if not self._node.cells.is_sharded:
+                first = Command.FromString(request.command).list.commands[:1]
+                if not first or first[0].cell.join.cell_id != self._node.cells.cell_id:
+                    raise RequestError.of(Reason.NO_LEADER, "this node has not joined the cluster yet")
+            answer = await self._node.cells.endpoint.propose(request.command, grows_state=request.grows_state)
+            return cell_answers.encode(answer)
+
+        return await self._serve(request.envelope, propose, cell_peer_pb2.ProposeResponse)
+
+    async def ReadRows(self, request: cell_peer_pb2.ReadRowsRequest, _context: Any) -> Any:
+        endpoint = self._node.cells.endpoint
+        return await self._serve(
+            request.envelope, lambda: endpoint.read_rows(request), cell_peer_pb2.ReadRowsResponse
+        )
+
+    async def Describe(self, request: cell_peer_pb2.DescribeRequest, _context: Any) -> Any:
+        return await self._serve(
+            request.envelope, self._node.cells.endpoint.describe, cell_peer_pb2.DescribeResponse
+        )
+
+    async def _serve(
+        self,
+        envelope: cell_peer_pb2.CellEnvelope,
+        call: Callable[[], Awaitable[Any]],
+        empty: Callable[[], Any],
+    ) -> Any:
+        try:
+            await self.authenticate(envelope)
+            response = await call()
+        except RequestError as error:
+            response = empty()
+            cell_answers.fill_error(response.reply, error)
+        response.reply.leader_address = self._node.cells.endpoint.leader_address
+        return response
+
+    async def authenticate(self, envelope: cell_peer_pb2.CellEnvelope) -> None:
+        """Raises RequestError unless the caller is a cell of this cluster, or this cell waits for one."""
+        cell_id = self._node.cells.cell_id
+        if envelope.cell_id != cell_id:
+            raise _refused(f"the node is configured as cell {cell_id}, not as cell {envelope.cell_id}")
+        if not self._node.cells.is_sharded:
+            await self._node.fresh()
+        own = shards.cell(self._node.state)
+        if own is not None and not hmac.compare_digest(own.secret, envelope.secret):
+            raise _refused(f"cell {cell_id} belongs to another cluster")
+        if own is None and (not cell_id or envelope.cluster_name != self._cluster_name):
+            raise _refused(f"the node is not a cell of a cluster named {envelope.cluster_name!r}")
+
+
+def _refused(cause: str) -> RequestError:
+    return RequestError.of(Reason.CELL_CHANGE_REFUSED, cause)

@@ -1,0 +1,33 @@
+"""Connects a node to the other cells of its cluster."""
+
+from __future__ import annotations
+
+from kvraft.config.settings import ServerConfig
+from kvraft.internal.v1 import cell_peer_pb2_grpc
+from kvraft.machine.cells import shards
+from kvraft.node.initial_members import AddressBook
+from kvraft.node.node import Node
+from kvraft.peers.cell_links import CellLinks
+from kvraft.peers.cell_service import CellPeerServicer
+from kvraft.peers.port import PeerPort
+from kvraft.rpc.forwarded_commands import check_commands
+from kvraft.server.tls import NodeTls
+from kvraft.storage.errors import DataDirectoryError
+
+
+def connect(
+    config: ServerConfig, node: Node, tls: NodeTls, port: PeerPort, address_book: AddressBook
+) -> CellLinks:
+    """Returns the node's links, to be closed. Raises DataDirectoryError if its data is another cell's."""
+    stored = shards.cell(node.state)
+    if stored is not None and stored.cell_id != config.cell:
+        raise DataDirectoryError(
+            f"{config.data_dir} holds the data of cell {stored.cell_id}, but `cell` is {config.cell}; "
+            "nothing was changed"
+        )
+    cells = node.cells
+    cells.cell_id, cells.endpoint.address_book = config.cell, address_book
+    cells.links = links = CellLinks(cells, config.cluster_name, tls.to_peers, config.transport)
+    service = CellPeerServicer(node, config.cluster_name, check_commands)
+    cell_peer_pb2_grpc.add_CellPeerServiceServicer_to_server(service, port.cells)
+    return links
