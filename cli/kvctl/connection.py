@@ -39,6 +39,7 @@ def connect(
                 token=settings.token_file,
                 timeout_s=settings.timeout_s,
                 idempotency_keys=not register,
+                direct_routing=False,
             )
         with client:
             try:

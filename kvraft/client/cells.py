@@ -10,12 +10,12 @@ from kvraft.client.arguments import check_number, checked
 from kvraft.client.errors import DeadlineExceeded, KvraftError
 from kvraft.client.shard_map import CellStatus, HoldResult, ShardMap
 from kvraft.client.wire.attempts import is_retried
+from kvraft.client.wire.cell_route import SHARD_MAP
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import UNIMPLEMENTED
 from kvraft.v1 import cell_pb2
 
-_MAP = Method("/kvraft.v1.CellService/GetShardMap", cell_pb2.GetShardMapResponse.FromString)
 _LIST = Method("/kvraft.v1.CellService/ListCells", cell_pb2.ListCellsResponse.FromString)
 _ADD = Method("/kvraft.v1.CellService/AddCell", cell_pb2.AddCellResponse.FromString)
 _DRAIN = Method("/kvraft.v1.CellService/DrainCell", cell_pb2.DrainCellResponse.FromString)
@@ -43,7 +43,9 @@ class Cells:
         empty if the cluster is not sharded, if its version has no sharding, or if the caller is an end user.
         """
         try:
-            response = await self._failover.call(_MAP, cell_pb2.GetShardMapRequest(linearizable=linearizable))
+            response = await self._failover.call(
+                SHARD_MAP, cell_pb2.GetShardMapRequest(linearizable=linearizable)
+            )
         except KvraftError as error:
             if error.reason != UNIMPLEMENTED:
                 raise

@@ -44,9 +44,12 @@ class _Shared:
     @lazily
     def receive_stream(self) -> ReceiveStream:
         """Over which all devices receive."""
+        from kvraft.client.messaging.cell_streams import CellStreams
         from kvraft.client.messaging.receive_stream import ReceiveStream
 
-        return ReceiveStream(self._failover, self.leader)
+        if self._failover.router is None:
+            return ReceiveStream(self._failover, self.leader)
+        return CellStreams(self._failover, self.leader, self._failover.router)
 
     async def close(self) -> None:
         """Detaches what receives."""
@@ -68,6 +71,8 @@ class Client:
     - `zone`: prefer nodes with this `zone` label for `STALE` and `AtLeast` reads.
     - `idempotency_keys`: instead of registering, send each batch of writes with a random key, which the
       cluster stores for a day. Retries are safe, and a short-lived program saves two round trips.
+    - `direct_routing`: on a sharded cluster, send each user's and group's requests to the cell that owns it,
+      over separate connections. If False, the configured endpoints proxy them.
 
     A client is bound to the process that created it and the event loop of its first call; calls from any
     other raise RuntimeError. A process forked after its parent used a client cannot create one. Raises
@@ -84,11 +89,16 @@ class Client:
         register: bool = True,
         zone: str = "",
         idempotency_keys: bool = False,
+        direct_routing: bool = True,
     ) -> None:
         self._failover = Failover(endpoints, timeout_s, tls, token, zone)
         self._shared = _Shared(self._failover)
         self._pipeline = Pipeline(
-            self._failover, self._shared.leader, registers=register, keyed=idempotency_keys
+            self._failover,
+            self._shared.leader,
+            registers=register,
+            keyed=idempotency_keys,
+            routes=direct_routing,
         )
         self._releases = Releases(timeout_s)
 

@@ -7,6 +7,7 @@ history              `client.history`: conversations, their messages and read ma
 push                 `client.push`: push tokens and the push feed
 receiver             the message iterator for one device
 device_sessions      the session under which a receiver attaches
+cell_streams         one receive stream for each cell of a sharded cluster
 receive_stream       multiplexes a client's receivers over one stream to the leader
 limits               client-side validation, which keeps invalid requests off the shared stream
 """

@@ -294,7 +294,7 @@ class Messages:
         `ttl_s`, replacing any existing one, and closes it at the end. `window_messages` (1 to 256) and
         `window_bytes` (at most 4 MiB) provide backpressure by limiting unacknowledged messages. With
         `until_empty`, iteration stops once the initial backlog is acknowledged. All receivers of a client
-        share one stream.
+        share one stream per cell.
         """
         session: DeviceSession
         if epoch is None:

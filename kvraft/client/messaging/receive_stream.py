@@ -45,6 +45,12 @@ Command = message_pb2.ReceiveCommand
 class Attachable(Protocol):
     """A device that is to be attached for as long as it is open."""
 
+    user_id: str
+
+    def continue_on(self, stream: ReceiveStream) -> None:
+        """Attaches the device to another stream, after it was removed from this one."""
+        ...
+
     def attach(self, attachment_id: int) -> Command:
         """Notes that the device is attached anew: nothing that was said before is on its way any more."""
         ...
@@ -91,6 +97,10 @@ class ReceiveStream:
         self._runner: asyncio.Task[None] | None = None
         self._listening: _Listening | None = None
         self._is_closing = False
+
+    async def for_user(self, user_id: str) -> ReceiveStream:  # noqa: ARG002
+        """Returns the stream for a user's devices. Raises ClientClosed."""
+        return self
 
     def add(self, device: Attachable) -> int:
         """Attaches a device from now on. Returns the number it has here. Raises ClientClosed."""

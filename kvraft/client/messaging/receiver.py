@@ -242,7 +242,7 @@ class Reception:
         check_number("window_messages", window_messages, 1, WINDOW_MESSAGES_MAX)
         check_number("window_bytes", window_bytes, 1, WINDOW_BYTES_MAX)
         self._stream = stream
-        self._user_id = user_id
+        self.user_id = user_id
         self._device_id = device_id
         self._session = session
         self._releases = releases
@@ -265,7 +265,7 @@ class Reception:
         """Yields each message once."""
         self._epoch = await self._session.open()
         try:
-            self._attachment_id = self._stream.add(self)
+            self.continue_on(await self._stream.for_user(self.user_id))
             while True:
                 while self._messages:
                     self._session.check()
@@ -342,6 +342,9 @@ class Reception:
 
     # --- for the stream -------------------------------------------------------------------------
 
+    def continue_on(self, stream: ReceiveStream) -> None:
+        self._stream, self._attachment_id = stream, stream.add(self)
+
     def attach(self, attachment_id: int) -> Command:
         # What was refused comes again in any case.
         self._acks.refused.clear()
@@ -352,7 +355,7 @@ class Reception:
         return Command(
             attach=Command.Attach(
                 attachment_id=attachment_id,
-                user_id=self._user_id,
+                user_id=self.user_id,
                 device_id=self._device_id,
                 epoch=self._epoch,
                 window_messages=self._window_messages,

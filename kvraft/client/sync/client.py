@@ -45,6 +45,7 @@ class SyncClient:
         register: bool = True,
         zone: str = "",
         idempotency_keys: bool = False,
+        direct_routing: bool = True,
     ) -> None:
         self._client = Client(
             endpoints,
@@ -54,6 +55,7 @@ class SyncClient:
             register=register,
             zone=zone,
             idempotency_keys=idempotency_keys,
+            direct_routing=direct_routing,
         )
         self._thread = LoopThread()
 

@@ -10,6 +10,9 @@ near                 zone-local routing for reads that need no leader
 routes               endpoint selection for proxies: the known leader or a serving node
 leader               leader discovery
 pipeline             batching of concurrent writes and single-key reads
+cell_router, owners  direct routing: refresh of the shard map; the owner of a request
+cell_table           the route of each shard, and write ordering across a change of route
+cell_route           the connections to one cell, with fallback to the configured endpoints
 batch_stream         request queues, in-flight batches and their stream
 batches              distribution of a batch's response to its calls
 registration         client registration and request IDs for deduplication

@@ -6,6 +6,7 @@ import copy
 import random
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import grpc
 from google.protobuf.message import Message
@@ -22,6 +23,9 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.tls.files import TlsFiles
 from kvraft.v1 import cluster_pb2
 
+if TYPE_CHECKING:
+    from kvraft.client.wire.cell_router import CellRouter
+
 _STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
 
 
@@ -37,7 +41,7 @@ class _InUse:
 class Failover:
     """The endpoints of a cluster, and the one in use."""
 
-    __slots__ = ("_endpoints", "_in_use", "binding", "links", "near", "rng", "timeout_s")
+    __slots__ = ("_endpoints", "_in_use", "binding", "links", "near", "rng", "router", "timeout_s")
 
     def __init__(
         self,
@@ -66,6 +70,19 @@ class Failover:
         self.rng = random.Random()
         self.timeout_s = _timeout(timeout_s)
         self.near = Near(zone, self._endpoints, self._status) if zone else None
+        self.router: CellRouter | None = None
+        """Sends requests for user data to the owning cell, if direct routing is enabled."""
+
+    def _derive(self, base: Failover, endpoints: Sequence[Endpoint]) -> None:
+        """Initializes this object with the settings of `base` and other endpoints."""
+        self.links, self.binding, self.rng, self.timeout_s = (
+            base.links,
+            base.binding,
+            base.rng,
+            base.timeout_s,
+        )
+        self._endpoints, self._in_use, self.router = tuple(endpoints), _InUse(), None
+        self.near = None if base.near is None else Near(base.near.zone, self._endpoints, self._status)
 
     async def _status(self) -> cluster_pb2.StatusResponse:
         return await self.call(_STATUS, cluster_pb2.StatusRequest())
@@ -106,6 +123,8 @@ class Failover:
 
     async def call(self, method: Method[ResponseT], request: Message) -> ResponseT:
         """Sends a request until it is answered. Raises KvraftError."""
+        if self.router is not None and (route := self.router.route_of(method, request)) is not None:
+            return await route.call(method, request, self.timeout_s)
         if self.near is not None:
             self.check_open()
             response = await self.near.read(method, request, self.timeout_s)

@@ -114,7 +114,11 @@ class Leader:
 
     async def call(self, method: Method[ResponseT], request: Message) -> ResponseT:
         """Sends a request that may be repeated to the leader, until it is answered. Raises KvraftError."""
-        return await Attempts(self, self._failover.pacing).call(method, request)
+        router = self._failover.router
+        route = None if router is None else router.route_of(method, request)
+        return await Attempts(self if route is None else route.leader, self._failover.pacing).call(
+            method, request
+        )
 
     async def find(self) -> Endpoint:
         """Returns the endpoint of the leader. Raises Unavailable if no endpoint knows it; Unauthenticated or

@@ -27,11 +27,14 @@ class Method(Generic[ResponseT]):
     """Whether an attempt without an answer may have been applied."""
     is_repeatable: bool = field(init=False)
     """Whether sending it again after such an attempt does no more than sending it once."""
+    owners: tuple[str, ...] = field(init=False)
+    """The request fields that identify the owners of the data."""
 
     def __post_init__(self) -> None:
         operation = of_rpc(self.path)
         object.__setattr__(self, "changes_state", operation.changes_state)
         object.__setattr__(self, "is_repeatable", operation.is_repeatable)
+        object.__setattr__(self, "owners", operation.owners)
 
     @property
     def name(self) -> str:

@@ -33,7 +33,7 @@ class Near:
     """The endpoints in one zone."""
 
     def __init__(self, zone: str, endpoints: Sequence[Endpoint], ask: Ask) -> None:
-        self._zone = zone
+        self.zone = zone
         self._endpoints = endpoints
         self._ask = ask
         self._found: list[Endpoint] = []
@@ -61,5 +61,5 @@ class Near:
             members = (await self._ask()).members
         except KvraftError:
             return
-        here = {each.client_address for each in members if each.labels.get(LABEL) == self._zone}
+        here = {each.client_address for each in members if each.labels.get(LABEL) == self.zone}
         self._found = [endpoint for endpoint in self._endpoints if endpoint.address in here]

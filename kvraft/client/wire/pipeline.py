@@ -21,6 +21,7 @@ from kvraft.client.errors import ResourceExhausted
 from kvraft.client.results import Header
 from kvraft.client.wire.batch_stream import BatchStream
 from kvraft.client.wire.batches import ReadCall, WriteCall
+from kvraft.client.wire.cell_router import CellRouter
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import Leader
 from kvraft.v1 import common_pb2, pipeline_pb2
@@ -30,14 +31,22 @@ class Pipeline:
     """Writes and reads that may take one time. Arguments are messages, or checked: nothing about a call can
     fail once others share its batch."""
 
-    __slots__ = ("_binding", "_stream", "_timeout_s")
+    __slots__ = ("_binding", "_router", "_stream", "_timeout_s")
 
     def __init__(
-        self, failover: Failover, leader: Leader, *, registers: bool = True, keyed: bool = False
+        self,
+        failover: Failover,
+        leader: Leader,
+        *,
+        registers: bool = True,
+        keyed: bool = False,
+        routes: bool = False,
     ) -> None:
+        """`routes` enables direct routing to cells, also for the other calls of `failover`."""
         self._binding = failover.binding
         self._stream = BatchStream(failover, leader, registers=registers, keyed=keyed)
         self._timeout_s = failover.timeout_s
+        self._router = failover.router = CellRouter(failover, self._stream) if routes else None
 
     def with_timeout(self, timeout_s: float) -> Pipeline:
         """Returns the same pipeline for calls that may take another time."""
@@ -55,7 +64,10 @@ class Pipeline:
         call = WriteCall(command, name, loop, now_s, timeout_s or self._timeout_s)
         if call.size_bytes > REQUEST_BYTES_MAX:
             raise _too_large(name, call.size_bytes, " It was not applied.")
-        stream.add(stream.writes, call, now_s)
+        if self._router is None:
+            stream.add(stream.writes, call, now_s)
+        else:
+            stream = self._router.add_write(call, now_s)
         try:
             return await call.done
         finally:
@@ -83,6 +95,8 @@ class Pipeline:
 
     async def close(self) -> None:
         """Ends what is under way, and gives the client's number back."""
+        if self._router is not None:
+            await self._router.close()
         await self._stream.close()
 
 
