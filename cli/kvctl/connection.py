@@ -51,7 +51,7 @@ def connect(
 
 
 @asynccontextmanager
-async def connect_async(settings: Settings) -> AsyncIterator[Client]:
+async def connect_async(settings: Settings, *, endpoints: str | None = None) -> AsyncIterator[Client]:
     """Yields a client as `connect` does, for what needs an event loop."""
     _prepare(settings)
     from kvraft.client import Client, DeadlineExceeded, Unavailable
@@ -59,7 +59,10 @@ async def connect_async(settings: Settings) -> AsyncIterator[Client]:
     with _failing():
         with checked():
             client = Client(
-                settings.endpoints, tls=settings.tls, token=settings.token_file, timeout_s=settings.timeout_s
+                endpoints or settings.endpoints,
+                tls=settings.tls,
+                token=settings.token_file,
+                timeout_s=settings.timeout_s,
             )
         async with client:
             try:

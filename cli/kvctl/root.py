@@ -37,6 +37,8 @@ COMMANDS = {
     "user": "user.user",
     "check": "check.check",
     "member": "member.member",
+    "cell": "cell.cell",
+    "shard": "shard.shard",
     "audit": "audit.audit",
     "auth": "auth.auth",
     "role": "role.role",

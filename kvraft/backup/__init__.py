@@ -6,6 +6,7 @@ Modules:
 
     parts      reads and validates the parts
     frames     compression, hash chaining and optional encryption
+    cell_set   the backup directory of a sharded cluster
     errors     the error for an unusable backup
     retention  the retention policy
     shelf      the backup directory

@@ -15,6 +15,16 @@ from kvraft.backup.frames import FrameReader
 from kvraft.v1 import backup_pb2
 
 
+@dataclass(frozen=True, slots=True)
+class BackupCell:
+    """Identifies one cell's part of the backup of a sharded cluster."""
+
+    cell_id: int
+    hold_id: int
+    cell_ids: tuple[int, ...]
+    """All cells of the cluster."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backup:
     """What a backup says of itself."""
@@ -39,9 +49,12 @@ class Backup:
     key_count: int
     """Rows that are keys of the key-value space; the others are users, groups, messages, leases."""
     state_digest: int
+    cell: BackupCell | None = None
+    """Set if the backup holds only one cell."""
 
     @classmethod
     def of(cls, manifest: backup_pb2.BackupManifest, summary: backup_pb2.BackupSummary) -> Backup:
+        cell = BackupCell(manifest.cell.cell_id, manifest.cell.hold_id, tuple(manifest.cell.cell_ids))
         return cls(
             cluster_id=manifest.cluster_id,
             cluster_name=manifest.cluster_name,
@@ -57,6 +70,7 @@ class Backup:
             row_count=summary.row_count,
             key_count=summary.key_count,
             state_digest=summary.state_digest,
+            cell=cell if manifest.HasField("cell") else None,
         )
 
 

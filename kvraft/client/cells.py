@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+import grpc.aio
+
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.errors import DeadlineExceeded, KvraftError
@@ -13,7 +15,7 @@ from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.cell_route import SHARD_MAP
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.status import UNIMPLEMENTED
+from kvraft.client.wire.status import UNIMPLEMENTED, error_of_attempt
 from kvraft.v1 import cell_pb2
 
 _LIST = Method("/kvraft.v1.CellService/ListCells", cell_pb2.ListCellsResponse.FromString)
@@ -42,15 +44,17 @@ class Cells:
         """Returns the shard map from cell 0 or, unless `linearizable`, the responding node's copy. The map is
         empty if the cluster is not sharded, if its version has no sharding, or if the caller is an end user.
         """
-        try:
-            response = await self._failover.call(
-                SHARD_MAP, cell_pb2.GetShardMapRequest(linearizable=linearizable)
-            )
-        except KvraftError as error:
-            if error.reason != UNIMPLEMENTED:
-                raise
-            return ShardMap()
-        return ShardMap.of(response.shard_map)
+        request = cell_pb2.GetShardMapRequest(linearizable=linearizable)
+        attempts = self._failover.attempts()
+        while True:
+            endpoint = await attempts.next()
+            try:
+                return ShardMap.of((await endpoint.unary(SHARD_MAP, request, attempts.time_s)).shard_map)
+            except grpc.aio.AioRpcError as status:
+                error = error_of_attempt(status, SHARD_MAP, endpoint.address)
+            if error.reason == UNIMPLEMENTED:  # one such node suffices: a sharded cluster has none
+                return ShardMap()
+            attempts.failed(error)
 
     async def list(self) -> tuple[CellStatus, ...]:
         """Returns the status of each cell, by ID. An unsharded cluster is listed as cell 0."""

@@ -24,7 +24,7 @@ class BackupResponse(_message.Message):
     def __init__(self, manifest: _Optional[_Union[BackupManifest, _Mapping]] = ..., rows: _Optional[_Union[BackupRows, _Mapping]] = ..., summary: _Optional[_Union[BackupSummary, _Mapping]] = ...) -> None: ...
 
 class BackupManifest(_message.Message):
-    __slots__ = ("data_format", "version", "cluster_id", "cluster_name", "member_id", "feature_level", "revision", "index", "term", "clock", "create_time", "state_bytes")
+    __slots__ = ("data_format", "version", "cluster_id", "cluster_name", "member_id", "feature_level", "revision", "index", "term", "clock", "create_time", "state_bytes", "cell")
     DATA_FORMAT_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class BackupManifest(_message.Message):
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
     STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CELL_FIELD_NUMBER: _ClassVar[int]
     data_format: int
     version: str
     cluster_id: int
@@ -49,7 +50,18 @@ class BackupManifest(_message.Message):
     clock: _timestamp_pb2.Timestamp
     create_time: _timestamp_pb2.Timestamp
     state_bytes: int
-    def __init__(self, data_format: _Optional[int] = ..., version: _Optional[str] = ..., cluster_id: _Optional[int] = ..., cluster_name: _Optional[str] = ..., member_id: _Optional[int] = ..., feature_level: _Optional[int] = ..., revision: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., state_bytes: _Optional[int] = ...) -> None: ...
+    cell: BackupCell
+    def __init__(self, data_format: _Optional[int] = ..., version: _Optional[str] = ..., cluster_id: _Optional[int] = ..., cluster_name: _Optional[str] = ..., member_id: _Optional[int] = ..., feature_level: _Optional[int] = ..., revision: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., state_bytes: _Optional[int] = ..., cell: _Optional[_Union[BackupCell, _Mapping]] = ...) -> None: ...
+
+class BackupCell(_message.Message):
+    __slots__ = ("cell_id", "hold_id", "cell_ids")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    HOLD_ID_FIELD_NUMBER: _ClassVar[int]
+    CELL_IDS_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    hold_id: int
+    cell_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, cell_id: _Optional[int] = ..., hold_id: _Optional[int] = ..., cell_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class BackupRows(_message.Message):
     __slots__ = ("keys", "values")

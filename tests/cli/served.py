@@ -19,6 +19,18 @@ from tests.fakes.one_node import OneNode, one_node
 PATIENCE_S = 20
 
 
+def run_at(endpoints: str, *arguments: str, stdin: bytes | None = None) -> Result:
+    """Runs kvctl in this process."""
+    return _invoke(arguments, {"KVRAFT_ENDPOINTS": endpoints}, stdin)
+
+
+def _invoke(arguments: tuple[str, ...], environment: dict[str, str], stdin: bytes | None) -> Result:
+    result = CliRunner().invoke(kvctl, arguments, input=stdin, env=environment, prog_name="kvctl")
+    if result.exception is not None and not isinstance(result.exception, SystemExit):
+        raise result.exception
+    return result
+
+
 class Served:
     """A node in a thread of its own, and kvctl before it."""
 
@@ -28,10 +40,7 @@ class Served:
         self.environment = {**os.environ, "KVRAFT_ENDPOINTS": node.endpoints, "PYTHONUNBUFFERED": "1"}
 
     def run(self, *arguments: str, stdin: bytes | None = None) -> Result:
-        result = CliRunner().invoke(kvctl, arguments, input=stdin, env=self.environment, prog_name="kvctl")
-        if result.exception is not None and not isinstance(result.exception, SystemExit):
-            raise result.exception
-        return result
+        return _invoke(arguments, self.environment, stdin)
 
     def client(self) -> SyncClient:
         return SyncClient(self.node.endpoints)

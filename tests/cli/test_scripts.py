@@ -11,12 +11,14 @@ import re
 import shlex
 import time
 from collections.abc import Iterator
+from contextlib import chdir, contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.cli.command_tree import commands, named
-from tests.cli.served import Served, serving
+from tests.cli.served import run_at, serving
+from tests.fakes.cell_service import fake_cells
 
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 BACKUP = "tests/cluster/test_backup.py restores one"
@@ -63,14 +65,26 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.mark.usefixtures("utc")
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_script(path: Path, request: pytest.FixtureRequest) -> None:
+def test_script(path: Path, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     recorded = path.read_text()
-    with serving() as served:
-        printed = "".join(_run(served, command, stdin) for command, stdin in _commands(recorded))
+    with _cluster(path, tmp_path) as endpoints:
+        printed = "".join(_run(endpoints, command, stdin) for command, stdin in _commands(recorded))
     if request.config.getoption("--rewrite-scripts"):
         path.write_text(printed)
     else:
         assert printed == recorded
+
+
+@contextmanager
+def _cluster(script: Path, directory: Path) -> Iterator[str]:
+    """Yields the endpoints that a script runs against."""
+    if script.stem == "cells":
+        with fake_cells() as cells, chdir(directory):
+            cells.failing.add(100)
+            yield cells.endpoints
+    else:
+        with serving() as served:
+            yield served.node.endpoints
 
 
 def _commands(script: str) -> Iterator[tuple[str, list[str]]]:
@@ -83,13 +97,13 @@ def _commands(script: str) -> Iterator[tuple[str, list[str]]]:
         yield command.removeprefix("$ "), stdin
 
 
-def _run(served: Served, command: str, stdin: list[str]) -> str:
+def _run(endpoints: str, command: str, stdin: list[str]) -> str:
     program, *arguments = shlex.split(command)
     assert program == "kvctl"
-    result = served.run(*arguments, stdin="".join(f"{line}\n" for line in stdin).encode())
+    result = run_at(endpoints, *arguments, stdin="".join(f"{line}\n" for line in stdin).encode())
     asked = "".join([f"$ {command}\n", *(f"> {line}\n" for line in stdin)])
     ended = f"exit code {result.exit_code}\n" if result.exit_code else ""
-    printed = (result.stdout + result.stderr).replace(served.node.endpoints, "NODE:7001")
+    printed = (result.stdout + result.stderr).replace(endpoints, "NODE:7001")
     return asked + UPTIME.sub('"uptime_ms": 7', printed) + ended
 
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from kvctl.audit_log import entries_after, exported
+from kvctl.cells import cell_option, each_cell
 from kvctl.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each
@@ -17,9 +20,12 @@ from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
-    from kvraft.client import AuditEntry, SyncClient
+    from kvraft.client import AuditEntry
+
+    _Row = tuple[int | None, AuditEntry]
+    """An entry and its cell, which is None if the cluster is not sharded."""
 
 _COLUMNS: Columns[AuditEntry] = {
     "REVISION": lambda each: each.revision,
@@ -46,7 +52,8 @@ def audit() -> None:
 
     The audit log records user exports and erasures, permission changes and cluster administration. Each entry
     contains the hash of the previous one, so modified or missing entries are detectable. The cluster retains
-    the last 100,000 entries.
+    the last 100,000 entries. Each cell of a sharded cluster has its own log, and the commands cover all
+    cells.
 
     \b
     kvctl audit list
@@ -58,8 +65,9 @@ def audit() -> None:
 @audit.command("list", cls=Command)
 @_USER
 @_LIMIT
+@cell_option
 @pass_settings
-def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
+def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int | None) -> None:
     """List audit entries, newest first.
 
     Entries store only the SHA-256 hash of a user ID. --user hashes its argument to find them.
@@ -67,7 +75,7 @@ def list_(settings: Settings, *, user_id: str | None, limit: int) -> None:
     \b
     kvctl audit list --user alice
     """
-    show_each(settings, _newest(settings, user_id, limit), _COLUMNS)
+    _show(settings, _newest(settings, user_id, limit, cell_id), _COLUMNS)
 
 
 @click.command("audit", cls=Command, hidden=True)
@@ -87,19 +95,36 @@ def user_audit(settings: Settings, *, user_id: str | None, limit: int) -> None:
         "USER SHA-256": lambda each: each.user_id_sha256.hex()[:16],
         "NOTE": _COLUMNS["NOTE"],
     }
-    show_each(settings, _newest(settings, user_id, limit), columns)
+    _show(settings, _newest(settings, user_id, limit, None), columns)
 
 
-def _newest(settings: Settings, user_id: str | None, limit: int) -> list[AuditEntry]:
+def _newest(settings: Settings, user_id: str | None, limit: int, cell_id: int | None) -> list[_Row]:
     wanted = None if user_id is None else hashlib.sha256(user_id.encode()).digest()
-    entries: list[AuditEntry] = []
+    rows: list[_Row] = []
     with connect(settings) as client:
-        for entry in client.admin.all_audit_entries():
-            if wanted in (None, entry.user_id_sha256):
-                entries.append(entry)
-            if len(entries) == limit:
-                break
-    return entries
+        for found_in, own in each_cell(settings, client, cell_id):
+            matching = (
+                each for each in own.admin.all_audit_entries() if wanted in (None, each.user_id_sha256)
+            )
+            rows += ((found_in, each) for _, each in zip(range(limit), matching, strict=False))
+    if len({found_in for found_in, _ in rows}) > 1:
+        rows.sort(key=lambda row: row[1].time, reverse=True)
+    return rows[:limit]
+
+
+def _show(settings: Settings, rows: Sequence[_Row], columns: Columns[AuditEntry]) -> None:
+    if settings.as_json:
+        show_each(settings, (exported(*row) for row in rows), {})
+        return
+    shown: dict[str, Callable[[_Row], object]] = {}
+    if any(cell_id is not None for cell_id, _ in rows):
+        shown["CELL"] = lambda row: row[0]
+    shown |= {name: partial(_of_entry, value_of) for name, value_of in columns.items()}
+    show_each(settings, rows, shown)
+
+
+def _of_entry(value_of: Callable[[AuditEntry], object], row: _Row) -> object:
+    return value_of(row[1])
 
 
 @audit.command(cls=Command)
@@ -110,22 +135,31 @@ def _newest(settings: Settings, user_id: str | None, limit: int) -> list[AuditEn
     metavar="REVISION",
     help="Export only entries after this revision (default: all).",
 )
+@cell_option
 @pass_settings
-def export(settings: Settings, *, since: int) -> None:
+def export(settings: Settings, *, since: int, cell_id: int | None) -> None:
     """Print audit entries as JSON Lines, oldest first.
+
+    On a sharded cluster, the cells follow one another, and --since requires --cell.
 
     \b
     kvctl audit export --since 1234 >> audit.jsonl
     """
     settings.output = "json"
     with connect(settings) as client:
-        show_each(settings, _after(client, since), _COLUMNS)
+        for each, own in each_cell(settings, client, cell_id):
+            if since and each != cell_id and each is not None:
+                raise click.UsageError(
+                    "the cluster is sharded, and revisions are per cell: --since requires --cell"
+                )
+            _show(settings, [(each, entry) for entry in entries_after(own, since)], _COLUMNS)
 
 
 @audit.command(cls=Command)
 @click.argument("file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@cell_option
 @pass_settings
-def verify(settings: Settings, *, file: Path | None) -> None:
+def verify(settings: Settings, *, file: Path | None, cell_id: int | None) -> None:
     """Verify the hash chain of the audit log.
 
     With a FILE written by 'kvctl audit export', also checks the cluster's log against the exported entries.
@@ -138,43 +172,36 @@ def verify(settings: Settings, *, file: Path | None) -> None:
     from kvraft.client.users.admin import first_broken
 
     with connect(settings) as client:
-        entries = _after(client, 0)
-    broken = first_broken(entries) or (_missing(entries, file) if file is not None else None)
-    if broken is not None:
-        click.echo(f"entry {broken} was modified, or the previous entry is missing", err=True)
-        raise click.exceptions.Exit(1)
-    newest = entries[-1] if entries else None
-    summary = {
-        "entries": len(entries),
-        "revision": newest.revision if newest else 0,
-        "sha256": newest.sha256.hex() if newest else "",
-    }
-    show(settings, summary, f"{len(entries)} entries verified; the newest is {summary['sha256']}")
+        logs = {each: entries_after(own, 0) for each, own in each_cell(settings, client, cell_id)}
+    for each, entries in logs.items():
+        prefix = "" if each is None else f"cell {each}: "
+        broken = first_broken(entries) or (_missing(entries, file, each or 0) if file is not None else None)
+        if broken is not None:
+            click.echo(f"{prefix}entry {broken} was modified, or the previous entry is missing", err=True)
+            raise click.exceptions.Exit(1)
+        newest = entries[-1] if entries else None
+        summary = {
+            **({} if each is None else {"cell_id": each}),
+            "entries": len(entries),
+            "revision": newest.revision if newest else 0,
+            "sha256": newest.sha256.hex() if newest else "",
+        }
+        show(settings, summary, f"{prefix}{len(entries)} entries verified; the newest is {summary['sha256']}")
 
 
-def _after(client: SyncClient, revision: int) -> Sequence[AuditEntry]:
-    """Entries after a revision, oldest first."""
-    entries: list[AuditEntry] = []
-    for entry in client.admin.all_audit_entries():
-        if entry.revision <= revision:
-            break
-        entries.append(entry)
-    return entries[::-1]
-
-
-def _missing(entries: Sequence[AuditEntry], file: Path) -> int | None:
+def _missing(entries: Sequence[AuditEntry], file: Path, cell_id: int) -> int | None:
     """The revision of the first exported entry that is another one now. Those that are too old to be kept are
     passed over."""
     hashes = {entry.revision: entry.sha256.hex() for entry in entries}
     oldest = entries[0].revision if entries else 0
     for number, line in text_files.read_lines(file):
         try:
-            exported = json.loads(line)
-            revision, sha256 = int(exported["revision"]), str(exported["sha256"]).lower()
+            saved = json.loads(line)
+            revision, sha256 = int(saved["revision"]), str(saved["sha256"]).lower()
         except (ValueError, TypeError, KeyError, RecursionError):
             raise click.UsageError(
                 f"line {number} of {file} is not an entry written by 'kvctl audit export'"
             ) from None
-        if revision >= oldest and hashes.get(revision) != sha256:
+        if saved.get("cell_id", 0) == cell_id and revision >= oldest and hashes.get(revision) != sha256:
             return revision
     return None

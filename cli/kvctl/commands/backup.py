@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import signals
+from kvctl.cells import known_map
 from kvctl.connection import checked, connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.files import whole
 from kvctl.groups import CommandGroup
-from kvctl.output import show
-from kvctl.parameters import FILE, FILE_THAT_EXISTS
+from kvctl.output import show, warn
+from kvctl.parameters import FILE, FILE_THAT_EXISTS, PATH_THAT_EXISTS
 from kvctl.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
     from kvraft.backup.parts import Backup
+    from kvraft.client import SyncClient
 
 _KEY = click.option(
     "--encryption-key",
@@ -29,7 +32,7 @@ _KEY = click.option(
     help="Key file that encrypts or decrypts the backup: at least 32 random bytes. Store it "
     "separately from the backup.",
 )
-_FILE = click.argument("file", type=FILE_THAT_EXISTS)
+_FILE = click.argument("file", type=PATH_THAT_EXISTS)
 STDOUT = Path("-")
 
 
@@ -58,19 +61,50 @@ def create(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
     FILE appears only when complete, is readable only by its owner, and is verified after writing. Use - for
     stdout.
 
+    On a sharded cluster, FILE is a new directory with one file for each cell. The files are consistent with
+    each other. Every cell must be reachable, and no shard may be moving.
+
     \b
     kvctl backup create monday.kvraft
     kvctl backup create - | ssh vault 'cat > monday.kvraft'
     """
     key = _read(encryption_key)
+    with connect(settings) as client:
+        is_sharded = known_map(client).is_sharded
+        if not is_sharded:
+            _create_file(settings, client, file, key)
+    if is_sharded:
+        _create_directory(settings, file, key)
+
+
+def _create_directory(settings: Settings, path: Path, key: bytes | None) -> None:
+    from kvctl.cell_backup import save_cells, whole_directory
+    from kvraft.backup import cell_set
+
+    if path == STDOUT:
+        raise click.UsageError(
+            "the backup of a sharded cluster is a directory, and cannot be written to stdout"
+        )
+    with whole_directory(path) as unfinished, _explaining(path):
+        with bar("saving", lambda: 1.0) as tell, checked():
+            hold_id, cell_ids = signals.run(save_cells(settings, unfinished, key, tell))
+        saved = {each: _verified(unfinished / cell_set.file_name(each), key) for each in cell_ids}
+        with whole(unfinished / cell_set.MANIFEST, is_private=True) as out:
+            out.write(cell_set.manifest_of(hold_id, saved))
+        written = cell_set.CellSet.read(unfinished)
+        for cell_id, found in saved.items():
+            written.check(cell_id, found)
+    _show_cells(settings, saved)
+
+
+def _create_file(settings: Settings, client: SyncClient, file: Path, key: bytes | None) -> None:
     if file == STDOUT:
-        with connect(settings) as client, whole(None) as out, checked():
+        with whole(None) as out, checked():
             for chunk in client.cluster.backup(key=key):
                 out.write(chunk.data)
         return
 
     with (
-        connect(settings) as client,
         whole(file, is_private=True, packs=False) as out,
         bar("saving", lambda: 1.0) as tell,
         checked(),
@@ -80,7 +114,7 @@ def create(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
             tell(chunk.progress, "")
     with _explaining(file):
         saved = _verified(file, key)
-    show(settings, saved, _text(saved))
+    _show_file(settings, saved)
 
 
 @backup.command(cls=Command)
@@ -91,14 +125,14 @@ def verify(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
     """Verify a backup's checksums and state digest.
 
     Reads the whole file and needs no cluster. Exits with code 1 if the file is corrupt, truncated, encrypted
-    with a different key, or not a backup.
+    with a different key, or not a backup. For the directory of a sharded cluster, also verifies that every
+    cell has a file and that all files belong to the same backup.
 
     \b
     kvctl backup verify monday.kvraft
     """
-    with _explaining(file):
-        found = _verified(file, _read(encryption_key))
-    show(settings, found, _text(found))
+    key = _read(encryption_key)
+    _examine(settings, file, lambda each: _verified(each, key))
 
 
 @backup.command("show", cls=Command)
@@ -116,9 +150,42 @@ def show_(settings: Settings, *, file: Path, encryption_key: Path | None) -> Non
     """
     from kvraft.backup.parts import describe
 
-    with _explaining(file), file.open("rb") as opened:
-        found = describe(opened, _read(encryption_key))
-    show(settings, found, _text(found))
+    key = _read(encryption_key)
+
+    def described(each: Path) -> Backup:
+        with each.open("rb") as opened:
+            return describe(opened, key)
+
+    _examine(settings, file, described)
+
+
+def _examine(settings: Settings, path: Path, read: Callable[[Path], Backup]) -> None:
+    """Reads and prints a backup file, or each file of a backup directory."""
+    from kvraft.backup.cell_set import CellSet
+
+    found: dict[int, Backup] = {}
+    with _explaining(path):
+        if not path.is_dir():
+            _show_file(settings, read(path))
+            return
+        cell_set = CellSet.read(path)
+        for cell_id in cell_set.digests:
+            file = cell_set.file(cell_id)
+            with _explaining(file):
+                found[cell_id] = read(file)
+            cell_set.check(cell_id, found[cell_id])
+    _show_cells(settings, found)
+
+
+def _show_file(settings: Settings, found: Backup) -> None:
+    show(settings, found, _text(found), without=("hold_id",))
+    if found.cell is not None:
+        warn(f"this file holds only cell {found.cell.cell_id} of a sharded cluster; it is not a full backup")
+
+
+def _show_cells(settings: Settings, found: dict[int, Backup]) -> None:
+    lines = [f"cell {cell_id}: {_text(each)}" for cell_id, each in found.items()]
+    show(settings, {"cells": list(found.values())}, *lines, without=("hold_id",))
 
 
 def _read(encryption_key: Path | None) -> bytes | None:

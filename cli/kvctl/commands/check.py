@@ -6,15 +6,17 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kvctl.cells import cell_option, each_cell
 from kvctl.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
+from kvctl.objects import fields_of
 from kvctl.output import print_line, show
 from kvctl.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import CheckProgress
+    from kvraft.client import CheckProgress, SyncClient
 
 
 @click.command(cls=Command)
@@ -26,33 +28,54 @@ if TYPE_CHECKING:
     metavar="N",
     help="Stop after N findings.",
 )
+@cell_option
 @pass_settings
-def check(settings: Settings, *, max_findings: int) -> None:
+def check(settings: Settings, *, max_findings: int, cell_id: int | None) -> None:
     """Check the integrity of user data.
 
     Verifies queue counters, references between rows, shared message bodies and indexes in a read snapshot on
     one node. Prints one line per violated invariant and exits with code 1 if there are any. A violation is
     never expected; please report it as a bug.
 
+    On a sharded cluster, each cell is checked separately; references between cells are not compared.
+
     \b
     kvctl check -o json | jq .law
     """
+    found = rows = 0
+    with connect(settings) as client:
+        for checked_id, own in each_cell(settings, client, cell_id):
+            findings, last = _check_cell(settings, own, checked_id, max_findings)
+            found, rows = found + findings, rows + last.checked_rows
+            if not findings and not settings.as_json:
+                summary = f"{last.checked_rows} rows at revision {last.header.revision}, no violations"
+                print_line(f"{_prefix(checked_id)}{summary}")
+    if found:
+        raise Failure(f"{found} findings in {rows} rows", exit_code=ExitCode.NOT_FOUND, reason="FINDINGS")
+
+
+def _check_cell(
+    settings: Settings, client: SyncClient, cell_id: int | None, max_findings: int
+) -> tuple[int, CheckProgress]:
+    """Prints the findings, and returns their number and the last progress report."""
     found = 0
     last: CheckProgress | None = None
-    with connect(settings) as client, bar("checking", lambda: 1.0) as tell:
+    with bar(f"{_prefix(cell_id)}checking", lambda: 1.0) as tell:
         for step in client.admin.check(max_findings=max_findings):
             last = step
             for finding in step.findings:
                 found += 1
-                show(settings, finding, f"{finding.law}  {finding.subject}: {finding.detail}")
+                answer = finding if cell_id is None else {"cell_id": cell_id, **fields_of(finding)}
+                show(
+                    settings, answer, f"{_prefix(cell_id)}{finding.law}  {finding.subject}: {finding.detail}"
+                )
             tell(step.checked_rows / max(1, step.total_rows), f"{step.checked_rows:,} rows")
     if last is None or not last.done:
         raise Failure(
             "the check was interrupted; run it again", exit_code=ExitCode.INTERNAL, reason="INCOMPLETE"
         )
-    if found:
-        raise Failure(
-            f"{found} findings in {last.checked_rows} rows", exit_code=ExitCode.NOT_FOUND, reason="FINDINGS"
-        )
-    if not settings.as_json:
-        print_line(f"{last.checked_rows} rows at revision {last.header.revision}, no violations")
+    return found, last
+
+
+def _prefix(cell_id: int | None) -> str:
+    return "" if cell_id is None else f"cell {cell_id}: "

@@ -7,15 +7,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.endpoints import answered, healths, objects_of, unreachable
+from kvctl.connection import LOOK_S, connect
+from kvctl.endpoints import answered, answering, healths, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.output import Columns, Table, show
+from kvctl.output import Columns, Table, show, warn
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.shard_plan import ids_text
 
 if TYPE_CHECKING:
-    from kvraft.client import KvraftError, Status
+    from kvraft.client import KvraftError, ShardMap, Status, SyncClient
 
 COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "ENDPOINT": lambda row: row[0],
@@ -42,13 +43,18 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     is_flag=True,
     help="Exit with code 3 (UNHEALTHY) if any node is unreachable, has no leader or has an alarm.",
 )
+@click.option(
+    "--all-cells", is_flag=True, help="Query every node in the shard map, in addition to the endpoints."
+)
 @pass_settings
-def status(settings: Settings, *, check: bool) -> None:
+def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
     """Show the status and alarms of each endpoint.
 
     Queries all endpoints concurrently and works without a leader. Healthy nodes with the same APPLIED index
     have the same DIGEST. FILE is the size of the state file, and STATE is the part in use. Exits with code 3
     if no endpoint responds. Use 'kvctl health' to check cluster availability.
+
+    On a sharded cluster, IDs, indexes, revisions and digests are per cell.
 
     \b
     kvctl --endpoints 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 status
@@ -58,16 +64,63 @@ def status(settings: Settings, *, check: bool) -> None:
 
     with connect(settings) as client:
         answers = client.cluster.status_of_all()
-    show(settings, objects_of(answers), Table(COLUMNS, answers.items()), *_notes(answers))
+        shard_map = _shard_map(client, answers, is_required=all_cells)
+    others = [each for cell in shard_map.live_cells for each in cell.endpoints if each not in answers]
+    if all_cells and others:
+        with connect(settings, endpoints=",".join(others)) as client:
+            answers |= client.cluster.status_of_all()
+    if shard_map.is_sharded:
+        _show_sharded(settings, answers, shard_map)
+    else:
+        show(settings, objects_of(answers), Table(COLUMNS, answers.items()), *_notes(answers))
     if all(isinstance(answer, KvraftError) for answer in answers.values()):
         cause = next(iter(answers.values()))
         raise Failure(
             f"no endpoint is reachable: {cause}", exit_code=ExitCode.UNAVAILABLE, reason="UNAVAILABLE"
         )
     found = [each for each in healths(answers) if not each.is_healthy]
-    if check and found:
-        problems = "\n".join(f"{each.endpoint}: {each.text}" for each in found)
-        raise Failure(problems, exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY")
+    problems = [f"{each.endpoint}: {each.text}" for each in found]
+    if all_cells:
+        problems += [
+            f"cell {each.cell_id} has no addresses" for each in shard_map.live_cells if not each.endpoints
+        ]
+    if check and problems:
+        raise Failure("\n".join(problems), exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY")
+
+
+def _shard_map(
+    client: SyncClient, answers: dict[str, Status | KvraftError], *, is_required: bool
+) -> ShardMap:
+    """Returns an endpoint's copy of the map, without delaying the status of a cluster that is down."""
+    from kvraft.client import KvraftError, ShardMap
+
+    if not any(each.feature_level > 1 for each in answering(answers).values()):
+        return ShardMap()
+    try:
+        return (client if is_required else client.with_timeout(LOOK_S)).cells.shard_map(linearizable=False)
+    except KvraftError as error:
+        if is_required:
+            raise
+        warn(f"cannot read the shard map ({error.reason}); the cluster may have other cells")
+        return ShardMap()
+
+
+def _show_sharded(settings: Settings, answers: dict[str, Status | KvraftError], shard_map: ShardMap) -> None:
+    by_address = {
+        address: cell.cell_id
+        for cell in shard_map.live_cells
+        for member in cell.members
+        for address in (member.client_address, member.peer_address)
+    }
+    cells = {endpoint: by_address.get(endpoint) for endpoint in answers}
+    for endpoint, answer in answering(answers).items():
+        known = (by_address[each.peer_address] for each in answer.members if each.peer_address in by_address)
+        cells[endpoint] = next(known, cells[endpoint])
+    objects = [{**each, "cell_id": cells[each["endpoint"]]} for each in objects_of(answers)]
+    columns = {"ENDPOINT": COLUMNS["ENDPOINT"], "CELL": lambda row: cells[row[0]], **COLUMNS}
+    show(settings, objects, Table(columns, answers.items()), *_notes(answers))
+    if missing := [cell.cell_id for cell in shard_map.live_cells if cell.cell_id not in cells.values()]:
+        warn(f"cells not shown: {ids_text(missing)}; see --all-cells and 'kvctl cell list'")
 
 
 def _size(size_bytes: int) -> str:

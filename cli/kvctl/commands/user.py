@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import time
+from contextlib import nullcontext
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 import click
 
+from kvctl.cells import CELL_ID, connect_cell, find_cell, known_map, refuse, selected
 from kvctl.connection import connect
 from kvctl.endpoints import answered, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.files import whole
 from kvctl.groups import CommandGroup
+from kvctl.objects import fields_of
 from kvctl.output import Columns, Table, print_note, show, to_document
 from kvctl.parameters import FILE, POSITIVE
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.shards import shard_of
 
 if TYPE_CHECKING:
     from kvraft.client import Erasure, KvraftError, SyncClient
@@ -30,6 +34,10 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
     "CLEAN SINCE": answered(lambda each: each.clean_time or "-"),
     "BACKUPS UNTIL": answered(lambda each: each.backups_until or "-"),
 }
+_OTHER_CELLS = (
+    "this covers only the user's cell: a cell that gave up the user's shard rewrites its files "
+    "erasure_delay_ms after that move"
+)
 _NOTE = click.option(
     "--note", default="", metavar="TEXT", help="Note for the audit log, such as the requester and the reason."
 )
@@ -86,6 +94,8 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
     minutes); a node that is down does so after it restarts. With --wait, list all nodes in --endpoints. You
     must delete your own backups separately.
 
+    On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of that cell.
+
     \b
     kvctl user erase alice --note "request 18"
     """
@@ -94,6 +104,9 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
     ):
         raise Failure("nothing was erased", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
     with connect(settings) as client:
+        if known_map(client).is_sharded:
+            _erase_in_cell(settings, client, user_id, note, wait=wait)
+            return
         erased = client.admin.erase_user(user_id, note=note)
         if erased.existed:
             show(settings, erased, f"erased {erased.removed_rows} rows; erasure {erased.erasure_id}")
@@ -103,10 +116,54 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
             _wait(client, erased.erasure_id, settings)
 
 
+def _erase_in_cell(settings: Settings, client: SyncClient, user_id: str, note: str, *, wait: bool) -> None:
+    """An erasure ID is a revision of one cell, so it is only meaningful together with that cell."""
+    before = client.cells.shard_map()
+    if any(shard_of(user_id) in move.shards for move in before.moves) and wait:
+        refuse(
+            "the user's shard is moving; nothing was erased. Retry after the move, or omit --wait", "MOVING"
+        )
+    erased = client.admin.erase_user(user_id, note=note)
+    cell_id = before.cell_of(user_id) if _stayed(client, user_id, before.cell_of(user_id)) else None
+    where = "in an unknown cell (see 'kvctl audit list')" if cell_id is None else f"in cell {cell_id}"
+    text = f"erased {erased.removed_rows} rows; erasure {erased.erasure_id} {where}"
+    answer = {**fields_of(erased), "cell_id": cell_id}
+    show(settings, answer, text if erased.existed else "there is no such user; nothing was changed")
+    if not wait or not erased.erasure_id:
+        return
+    if cell_id is None:
+        raise Failure(
+            "the user was erased, but the shard may have moved; continue with 'kvctl user erasure'",
+            exit_code=ExitCode.NOT_FOUND,
+            reason="NOT_CLEAN",
+            applied="unknown",
+        )
+    with connect_cell(settings, find_cell(before, cell_id)) as own:
+        _wait(own, erased.erasure_id, settings)
+    print_note(_OTHER_CELLS)
+
+
+def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
+    """Returns whether the user is known to be still in this cell."""
+    from kvraft.client import KvraftError
+
+    try:
+        return client.cells.shard_map().cell_of(user_id) == cell_id
+    except KvraftError:
+        return False
+
+
 @user.command(cls=Command)
 @click.argument("erasure_id", metavar="ID", type=POSITIVE)
+@click.option(
+    "--cell",
+    "cell_id",
+    type=CELL_ID,
+    metavar="CELL",
+    help="The cell that 'kvctl user erase' printed. Required on a sharded cluster.",
+)
 @pass_settings
-def erasure(settings: Settings, *, erasure_id: int) -> None:
+def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None) -> None:
     """Show the progress of an erasure on each node.
 
     Exits with code 1 if any endpoint is unreachable or still has the data in its files.
@@ -115,8 +172,14 @@ def erasure(settings: Settings, *, erasure_id: int) -> None:
     kvctl user erasure 42
     """
     with connect(settings) as client:
-        answers = client.admin.erasure(erasure_id)
-    show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), without=("header",))
+        shard_map = known_map(client)
+        if shard_map.is_sharded and cell_id is None:
+            raise click.UsageError("the cluster is sharded, and erasure IDs are per cell: pass --cell")
+        (cell,) = selected(shard_map, cell_id)
+        with nullcontext(client) if cell is None else connect_cell(settings, cell) as own:
+            answers = own.admin.erasure(erasure_id)
+    notes = [] if cell is None else [_OTHER_CELLS]
+    show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), notes=notes, without=("header",))
     if not all(map(_is_clean, answers.values())):
         raise Failure(
             "the erasure is not complete on every node", exit_code=ExitCode.NOT_FOUND, reason="NOT_CLEAN"

@@ -192,7 +192,9 @@ type BackupManifest struct {
 	// Start time of the backup, by the node's local clock.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// Approximate total size of the rows in bytes.
-	StateBytes    uint64 `protobuf:"varint,12,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
+	StateBytes uint64 `protobuf:"varint,12,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
+	// Set if the backup holds only one cell of a sharded cluster.
+	Cell          *BackupCell `protobuf:"bytes,13,opt,name=cell,proto3" json:"cell,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -311,6 +313,77 @@ func (x *BackupManifest) GetStateBytes() uint64 {
 	return 0
 }
 
+func (x *BackupManifest) GetCell() *BackupCell {
+	if x != nil {
+		return x.Cell
+	}
+	return nil
+}
+
+// Identifies one cell's part of the backup of a sharded cluster.
+type BackupCell struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the cell.
+	CellId uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
+	// ID of the pause during which the backup began. See `CellService.HoldCells`.
+	HoldId uint64 `protobuf:"varint,2,opt,name=hold_id,json=holdId,proto3" json:"hold_id,omitempty"`
+	// All cells of the cluster, according to this cell's copy of the shard map.
+	CellIds       []uint32 `protobuf:"varint,3,rep,packed,name=cell_ids,json=cellIds,proto3" json:"cell_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupCell) Reset() {
+	*x = BackupCell{}
+	mi := &file_kvraft_v1_backup_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupCell) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupCell) ProtoMessage() {}
+
+func (x *BackupCell) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_backup_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupCell.ProtoReflect.Descriptor instead.
+func (*BackupCell) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_backup_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *BackupCell) GetCellId() uint32 {
+	if x != nil {
+		return x.CellId
+	}
+	return 0
+}
+
+func (x *BackupCell) GetHoldId() uint64 {
+	if x != nil {
+		return x.HoldId
+	}
+	return 0
+}
+
+func (x *BackupCell) GetCellIds() []uint32 {
+	if x != nil {
+		return x.CellIds
+	}
+	return nil
+}
+
 // A chunk of rows, sorted by key.
 type BackupRows struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -324,7 +397,7 @@ type BackupRows struct {
 
 func (x *BackupRows) Reset() {
 	*x = BackupRows{}
-	mi := &file_kvraft_v1_backup_proto_msgTypes[3]
+	mi := &file_kvraft_v1_backup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -336,7 +409,7 @@ func (x *BackupRows) String() string {
 func (*BackupRows) ProtoMessage() {}
 
 func (x *BackupRows) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_backup_proto_msgTypes[3]
+	mi := &file_kvraft_v1_backup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -349,7 +422,7 @@ func (x *BackupRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRows.ProtoReflect.Descriptor instead.
 func (*BackupRows) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_backup_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_backup_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *BackupRows) GetKeys() [][]byte {
@@ -381,7 +454,7 @@ type BackupSummary struct {
 
 func (x *BackupSummary) Reset() {
 	*x = BackupSummary{}
-	mi := &file_kvraft_v1_backup_proto_msgTypes[4]
+	mi := &file_kvraft_v1_backup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -393,7 +466,7 @@ func (x *BackupSummary) String() string {
 func (*BackupSummary) ProtoMessage() {}
 
 func (x *BackupSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_backup_proto_msgTypes[4]
+	mi := &file_kvraft_v1_backup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -406,7 +479,7 @@ func (x *BackupSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSummary.ProtoReflect.Descriptor instead.
 func (*BackupSummary) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_backup_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_backup_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BackupSummary) GetRowCount() uint64 {
@@ -440,7 +513,7 @@ const file_kvraft_v1_backup_proto_rawDesc = "" +
 	"\bmanifest\x18\x01 \x01(\v2\x19.kvraft.v1.BackupManifestH\x00R\bmanifest\x12+\n" +
 	"\x04rows\x18\x02 \x01(\v2\x15.kvraft.v1.BackupRowsH\x00R\x04rows\x124\n" +
 	"\asummary\x18\x03 \x01(\v2\x18.kvraft.v1.BackupSummaryH\x00R\asummaryB\x06\n" +
-	"\x04part\"\xa5\x03\n" +
+	"\x04part\"\xd0\x03\n" +
 	"\x0eBackupManifest\x12\x1f\n" +
 	"\vdata_format\x18\x01 \x01(\rR\n" +
 	"dataFormat\x12\x18\n" +
@@ -458,7 +531,13 @@ const file_kvraft_v1_backup_proto_rawDesc = "" +
 	"\vcreate_time\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x1f\n" +
 	"\vstate_bytes\x18\f \x01(\x04R\n" +
-	"stateBytes\"8\n" +
+	"stateBytes\x12)\n" +
+	"\x04cell\x18\r \x01(\v2\x15.kvraft.v1.BackupCellR\x04cell\"Y\n" +
+	"\n" +
+	"BackupCell\x12\x17\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12\x17\n" +
+	"\ahold_id\x18\x02 \x01(\x04R\x06holdId\x12\x19\n" +
+	"\bcell_ids\x18\x03 \x03(\rR\acellIds\"8\n" +
 	"\n" +
 	"BackupRows\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\x12\x16\n" +
@@ -481,26 +560,28 @@ func file_kvraft_v1_backup_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_backup_proto_rawDescData
 }
 
-var file_kvraft_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_kvraft_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_kvraft_v1_backup_proto_goTypes = []any{
 	(*BackupRequest)(nil),         // 0: kvraft.v1.BackupRequest
 	(*BackupResponse)(nil),        // 1: kvraft.v1.BackupResponse
 	(*BackupManifest)(nil),        // 2: kvraft.v1.BackupManifest
-	(*BackupRows)(nil),            // 3: kvraft.v1.BackupRows
-	(*BackupSummary)(nil),         // 4: kvraft.v1.BackupSummary
-	(*timestamppb.Timestamp)(nil), // 5: google.protobuf.Timestamp
+	(*BackupCell)(nil),            // 3: kvraft.v1.BackupCell
+	(*BackupRows)(nil),            // 4: kvraft.v1.BackupRows
+	(*BackupSummary)(nil),         // 5: kvraft.v1.BackupSummary
+	(*timestamppb.Timestamp)(nil), // 6: google.protobuf.Timestamp
 }
 var file_kvraft_v1_backup_proto_depIdxs = []int32{
 	2, // 0: kvraft.v1.BackupResponse.manifest:type_name -> kvraft.v1.BackupManifest
-	3, // 1: kvraft.v1.BackupResponse.rows:type_name -> kvraft.v1.BackupRows
-	4, // 2: kvraft.v1.BackupResponse.summary:type_name -> kvraft.v1.BackupSummary
-	5, // 3: kvraft.v1.BackupManifest.clock:type_name -> google.protobuf.Timestamp
-	5, // 4: kvraft.v1.BackupManifest.create_time:type_name -> google.protobuf.Timestamp
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	4, // 1: kvraft.v1.BackupResponse.rows:type_name -> kvraft.v1.BackupRows
+	5, // 2: kvraft.v1.BackupResponse.summary:type_name -> kvraft.v1.BackupSummary
+	6, // 3: kvraft.v1.BackupManifest.clock:type_name -> google.protobuf.Timestamp
+	6, // 4: kvraft.v1.BackupManifest.create_time:type_name -> google.protobuf.Timestamp
+	3, // 5: kvraft.v1.BackupManifest.cell:type_name -> kvraft.v1.BackupCell
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_backup_proto_init() }
@@ -519,7 +600,7 @@ func file_kvraft_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_backup_proto_rawDesc), len(file_kvraft_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

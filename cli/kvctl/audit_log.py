@@ -1,0 +1,36 @@
+"""Reads and exports the audit log of one cell."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from kvctl.files import whole
+from kvctl.objects import fields_of, to_object
+from kvctl.output import to_document
+
+if TYPE_CHECKING:
+    from kvraft.client import AuditEntry, SyncClient
+
+
+def entries_after(client: SyncClient, revision: int) -> Sequence[AuditEntry]:
+    """Returns the entries after a revision, oldest first."""
+    entries: list[AuditEntry] = []
+    for entry in client.admin.all_audit_entries():
+        if entry.revision <= revision:
+            break
+        entries.append(entry)
+    return entries[::-1]
+
+
+def exported(cell_id: int | None, entry: AuditEntry) -> dict[str, Any]:
+    """Returns an entry's fields for JSON, with its cell if the cluster is sharded."""
+    return fields_of(entry) if cell_id is None else {"cell_id": cell_id, **fields_of(entry)}
+
+
+def write_export(file: Path, cell_id: int, entries: Iterable[AuditEntry]) -> None:
+    """Writes entries in the format of `kvctl audit export`."""
+    with whole(file, is_private=True, packs=False) as out:
+        for entry in entries:
+            out.write(f"{to_document(to_object(exported(cell_id, entry), hexadecimal=False))}\n".encode())

@@ -1,0 +1,115 @@
+"""A consistent backup of all cells: their backup streams begin while the cluster is held."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import tempfile
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from kvctl.cells import endpoints_of, refuse
+from kvctl.connection import connect_async
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure
+from kvctl.files import whole
+from kvctl.progress import Tell
+from kvctl.settings import Settings
+
+if TYPE_CHECKING:
+    from kvraft.client import BackupChunk, Client
+
+    _Pages = AsyncGenerator[tuple[BackupChunk], None]
+
+HOLD_S = 10.0
+"""The hold expires after this time if kvctl dies. It normally ends within milliseconds."""
+
+
+@contextmanager
+def whole_directory(path: Path) -> Iterator[Path]:
+    """Yields a private directory that is renamed to `path` if the block succeeds, and otherwise deleted."""
+    if path.exists() or path.is_symlink():
+        raise Failure(
+            f"{path} exists: the backup of a sharded cluster is a new directory",
+            exit_code=ExitCode.USAGE,
+            reason="FILE_ERROR",
+        )
+    with tempfile.TemporaryDirectory(prefix=f"{path.name}.", suffix=".part", dir=path.parent) as name:
+        yield Path(name)
+        _sync(Path(name))
+        Path(name).rename(path)
+        _sync(path.parent)
+
+
+def _sync(directory: Path) -> None:
+    if os.name == "posix":
+        descriptor = os.open(directory, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+async def save_cells(
+    settings: Settings, directory: Path, key: bytes | None, tell: Tell
+) -> tuple[int, list[int]]:
+    """Writes one file for each cell, and returns the ID of the hold and the cells. Raises Failure."""
+    from kvraft.backup.cell_set import file_name
+
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(connect_async(settings))
+        streams: dict[int, _Pages] = {}
+        for cell in (await client.cells.shard_map()).live_cells:
+            own = await stack.enter_async_context(connect_async(settings, endpoints=endpoints_of(cell)))
+            await own.cells.shard_map(linearizable=False)  # connect before the hold, to keep it short
+            pages = own.cluster.backup(key=key).pages()
+            streams[cell.cell_id] = await stack.enter_async_context(aclosing(pages))
+        hold_id = 1 + secrets.randbelow(2**63)
+        firsts = await _begin(client, hold_id, streams)
+        progress = dict.fromkeys(streams, 0.0)
+
+        async def save(cell_id: int, first: BackupChunk) -> None:
+            with whole(directory / file_name(cell_id), is_private=True, packs=False) as out:
+                out.write(first.data)
+                async for (chunk,) in streams[cell_id]:
+                    out.write(chunk.data)
+                    progress[cell_id] = chunk.progress
+                    tell(sum(progress.values()) / len(progress), f"{len(progress)} cells")
+
+        await _all([asyncio.create_task(save(*each)) for each in zip(streams, firsts, strict=True)])
+    return hold_id, list(streams)
+
+
+async def _begin(client: Client, hold_id: int, streams: dict[int, _Pages]) -> list[BackupChunk]:
+    """Reads the first chunk of each stream during a hold."""
+    from kvraft.client import KvraftError
+
+    async def first(pages: _Pages) -> BackupChunk:
+        return (await anext(pages))[0]
+
+    try:
+        held = await client.cells.hold(hold_id, HOLD_S)
+        if [cell.cell_id for cell in held.shard_map.live_cells] != list(streams):
+            refuse("a cell was added or removed during the backup; run it again", "BACKUP_INCONSISTENT")
+        tasks = [asyncio.create_task(first(pages)) for pages in streams.values()]
+        await _all(tasks)
+    except BaseException:
+        with suppress(KvraftError):
+            await client.cells.hold(hold_id, 0)
+        raise
+    if not (await client.cells.hold(hold_id, 0)).held:
+        refuse(f"not every cell began its backup within {HOLD_S:g} s; run it again", "BACKUP_INCONSISTENT")
+    return [task.result() for task in tasks]
+
+
+async def _all(tasks: list[asyncio.Task[BackupChunk]] | list[asyncio.Task[None]]) -> None:
+    """Waits for all tasks. The first failure ends the others and is raised as it is."""
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,95 @@
+"""Access to each cell of a sharded cluster, for commands that must cover all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, NoReturn
+
+import click
+
+from kvctl.connection import connect
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure
+from kvctl.output import warn
+from kvctl.settings import Settings
+from kvraft.api.shards import CELL_ID_MAX
+
+if TYPE_CHECKING:
+    from kvraft.client import Cell, ShardMap, SyncClient
+
+CELL_ID = click.IntRange(0, CELL_ID_MAX)
+cell_option = click.option(
+    "--cell",
+    "cell_id",
+    type=CELL_ID,
+    metavar="CELL",
+    help="Cover only this cell of a sharded cluster (default: all).",
+)
+
+
+def known_map(client: SyncClient) -> ShardMap:
+    """Returns an endpoint's copy of the shard map, which needs no leader. It is empty if not sharded."""
+    from kvraft.client import PermissionDenied, ShardMap
+
+    try:
+        return client.cells.shard_map(linearizable=False)
+    except PermissionDenied:
+        warn("the endpoint does not disclose the shard map; on a sharded cluster, this covers only one cell")
+        return ShardMap()
+
+
+def sharded_map(client: SyncClient) -> ShardMap:
+    """Returns the current shard map. Raises Failure if the cluster is not sharded."""
+    shard_map = client.cells.shard_map()
+    if not shard_map.is_sharded:
+        refuse("the cluster is not sharded; add a cell with 'kvctl cell add'", "NOT_SHARDED")
+    return shard_map
+
+
+def find_cell(shard_map: ShardMap, cell_id: int) -> Cell:
+    """Returns a cell that has not been removed. Raises Failure."""
+    cell = next((each for each in shard_map.live_cells if each.cell_id == cell_id), None)
+    if cell is None:
+        refuse(f"there is no cell {cell_id}", "CELL_NOT_FOUND")
+    return cell
+
+
+def endpoints_of(cell: Cell) -> str:
+    """Returns a cell's client addresses. Raises Failure if the map has none, as after a restore."""
+    if not cell.endpoints:
+        raise Failure(
+            f"the shard map has no addresses of cell {cell.cell_id}; record them with 'kvctl cell add'",
+            exit_code=ExitCode.UNAVAILABLE,
+            reason="UNAVAILABLE",
+        )
+    return ",".join(cell.endpoints)
+
+
+def connect_cell(settings: Settings, cell: Cell) -> AbstractContextManager[SyncClient]:
+    """Connects to the nodes of one cell."""
+    return connect(settings, endpoints=endpoints_of(cell))
+
+
+def selected(shard_map: ShardMap, cell_id: int | None) -> list[Cell | None]:
+    """Returns the given cell, or all cells. None stands for an unsharded cluster, which is cell 0."""
+    if not shard_map.is_sharded and not cell_id:
+        return [None]
+    return list(shard_map.live_cells) if cell_id is None else [find_cell(shard_map, cell_id)]
+
+
+def each_cell(
+    settings: Settings, client: SyncClient, cell_id: int | None = None
+) -> Iterator[tuple[int | None, SyncClient]]:
+    """Yields the ID of each selected cell with a client for it, or None and `client` if not sharded."""
+    for cell in selected(known_map(client), cell_id):
+        if cell is None:
+            yield None, client
+        else:
+            with connect_cell(settings, cell) as own:
+                yield cell.cell_id, own
+
+
+def refuse(message: str, reason: str) -> NoReturn:
+    """Ends a command that has changed nothing."""
+    raise Failure(message, exit_code=ExitCode.NOT_FOUND, reason=reason)

@@ -1,0 +1,171 @@
+"""kvctl cell"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from kvctl import shard_plan
+from kvctl.audit_log import entries_after, write_export
+from kvctl.cells import CELL_ID, connect_cell, find_cell, refuse, sharded_map
+from kvctl.connection import checked, connect
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure
+from kvctl.groups import CommandGroup
+from kvctl.moving import Mover, Safety, move_shards_option, safety_options
+from kvctl.output import Columns, show, show_each
+from kvctl.parameters import FILE
+from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api import text_files
+from kvraft.api.shards import CELL_ID_MAX
+
+if TYPE_CHECKING:
+    from kvraft.client import Cell, CellStatus
+
+_COLUMNS: Columns[CellStatus] = {
+    "CELL": lambda each: each.cell.cell_id,
+    "STATE": lambda each: each.cell.state,
+    "SHARDS": lambda each: each.shard_count,
+    "LEADER": lambda each: "unreachable" if each.error else each.leader_id,
+    "REVISION": lambda each: None if each.error else each.revision,
+    "LEVEL": lambda each: None if each.error else each.feature_level,
+    "OUTBOX": lambda each: None if each.error else each.outbox_entries,
+    "ENDPOINTS": lambda each: ",".join(each.cell.endpoints),
+}
+_FIRST_CELL = (
+    "the cluster is now sharded: scheduled backups have stopped; schedule 'kvctl backup create' instead"
+)
+
+
+@click.group(cls=CommandGroup)
+def cell() -> None:
+    """Add, list, drain and remove the cells of a cluster.
+
+    A cell is one Raft group. An unsharded cluster is cell 0. See docs/operating/sharding.md.
+
+    \b
+    kvctl cell add 1 10.0.1.1:7002 10.0.1.2:7002 10.0.1.3:7002
+    kvctl cell list
+    """
+
+
+@cell.command(cls=Command)
+@click.argument("cell_id", metavar="CELL", type=click.IntRange(1, CELL_ID_MAX))
+@click.argument("peers", metavar="PEER_ADDRESS...", nargs=-1, required=True)
+@pass_settings
+def add(settings: Settings, *, cell_id: int, peers: tuple[str, ...]) -> None:
+    """Add a running, empty cell to the cluster.
+
+    Start its nodes first, with this cluster's name and --cell CELL. The new cell owns no shards until you
+    move some to it. Adding the first cell makes the cluster sharded, which cannot be undone. For an existing
+    cell, this records new addresses, as needed after a restore.
+
+    \b
+    kvctl cell add 1 10.0.1.1:7002 10.0.1.2:7002 10.0.1.3:7002
+    """
+    addresses = [address for each in peers for address in text_files.split_list(each)]
+    with connect(settings) as client, checked():
+        before = client.cells.shard_map()
+        added = find_cell(client.cells.add(cell_id, addresses), cell_id)
+    if any(each.cell_id == cell_id for each in before.cells):
+        show(settings, added, f"recorded the addresses of cell {cell_id}")
+    else:
+        notes = [] if before.is_sharded else [_FIRST_CELL]
+        show(settings, added, f"cell {cell_id} added; give it shards with 'kvctl shard plan'", notes=notes)
+
+
+@cell.command("list", cls=Command)
+@pass_settings
+def list_(settings: Settings) -> None:
+    """List the cells and their status.
+
+    OUTBOX counts the cross-shard effects that a cell has yet to deliver. Exits with code 3 if a cell is
+    unreachable from the responding node.
+
+    \b
+    kvctl cell list
+    kvctl cell list -o json | jq -r '.cell.members[].client_address'
+    """
+    with connect(settings) as client:
+        cells = client.cells.list()
+    show_each(settings, cells, _COLUMNS)
+    if problems := [f"cell {each.cell.cell_id} is unreachable: {each.error}" for each in cells if each.error]:
+        raise Failure("\n".join(problems), exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY")
+
+
+@cell.command(cls=Command)
+@click.argument("cell_id", metavar="CELL", type=CELL_ID)
+@click.option("--undo", is_flag=True, help="Let the cell receive shards again. Moves nothing.")
+@move_shards_option
+@safety_options
+@pass_settings
+def drain(
+    settings: Settings, *, cell_id: int, undo: bool, move_shards: int, max_retries: int, ignore_alarms: bool
+) -> None:
+    """Move all shards off a cell.
+
+    Marks the cell as draining, so that it receives no shards, and moves its shards to the open cells that
+    have the fewest. Stops as 'kvctl shard apply' does; run it again to resume.
+
+    \b
+    kvctl cell drain 2
+    """
+    with connect(settings) as client, Mover(settings, client, Safety(max_retries, ignore_alarms)) as mover:
+        shard_map = sharded_map(client)
+        if undo:
+            show(
+                settings,
+                find_cell(client.cells.drain(cell_id, undo=True), cell_id),
+                f"cell {cell_id} is open",
+            )
+            return
+        if any(each.destination == cell_id for each in shard_map.moves):
+            refuse(f"shards are moving to cell {cell_id}; wait for them or abort the moves", "MOVING")
+        mover.check_health()
+        mover.run(shard_plan.drain(client.cells.drain(cell_id), cell_id, move_shards).moves)
+
+
+@cell.command(cls=Command)
+@click.argument("cell_id", metavar="CELL", type=CELL_ID)
+@click.option(
+    "--audit-file", type=FILE, metavar="FILE", help="Save the cell's audit log to this new file first."
+)
+@click.option(
+    "--discard-audit-log", is_flag=True, help="Remove the cell even if that loses records of erasures."
+)
+@pass_settings
+def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard_audit_log: bool) -> None:
+    """Remove a drained cell permanently.
+
+    Its ID cannot be used again. The cell's audit log is not copied to another cell. If it records erasures,
+    save it with --audit-file: the restore of an older backup needs them.
+
+    \b
+    kvctl cell remove 2 --audit-file audit-cell2.jsonl
+    """
+    if audit_file is not None and audit_file.exists():
+        raise click.UsageError(f"{audit_file} already exists")
+    with connect(settings) as client:
+        shard_map = sharded_map(client)
+        found = next((each for each in shard_map.live_cells if each.cell_id == cell_id), None)
+        # Otherwise the cluster refuses the removal, with its own reason.
+        is_drained = found is not None and found.state == "draining" and cell_id not in (0, *shard_map.owners)
+        if found is not None and is_drained and (audit_file is not None or not discard_audit_log):
+            _keep_audit_log(settings, found, audit_file)
+        client.cells.remove(cell_id)
+    show(settings, {"cell_id": cell_id}, f"cell {cell_id} removed; stop its nodes and delete their data")
+
+
+def _keep_audit_log(settings: Settings, removed: Cell, file: Path | None) -> None:
+    with connect_cell(settings, removed) as client:
+        entries = entries_after(client, 0)
+    if file is not None:
+        write_export(file, removed.cell_id, entries)
+    elif any(entry.action == "erase-user" for entry in entries):
+        refuse(
+            f"the audit log of cell {removed.cell_id} records erasures, which the restore of an older backup "
+            "needs: pass --audit-file or --discard-audit-log",
+            "AUDIT_LOG_NEEDED",
+        )

@@ -1,0 +1,87 @@
+"""The backup of a sharded cluster: a directory with one backup file for each cell, and a manifest.
+
+    manifest.json    written last, and only if the files are consistent with each other
+    cell-0.kvraft
+    cell-1.kvraft
+
+The manifest is not encrypted. Each file also records its cell and the hold under which it was taken, so a
+modified manifest cannot combine files of different backups.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvraft.api import text_files
+from kvraft.backup.errors import BackupError
+from kvraft.backup.parts import Backup
+
+MANIFEST = "manifest.json"
+_FORMAT = "kvraft sharded backup 1"
+
+
+def file_name(cell_id: int) -> str:
+    """Returns the name of a cell's file."""
+    return f"cell-{cell_id}.kvraft"
+
+
+def manifest_of(hold_id: int, backups: Mapping[int, Backup]) -> bytes:
+    """Returns the contents of the manifest."""
+    cells = [
+        {"cell_id": cell_id, "revision": each.revision, "state_digest": f"{each.state_digest:016x}"}
+        for cell_id, each in backups.items()
+    ]
+    document = {"format": _FORMAT, "hold_id": f"{hold_id:016x}", "cells": cells}
+    return json.dumps(document, indent=2).encode() + b"\n"
+
+
+@dataclass(frozen=True, slots=True)
+class CellSet:
+    """A backup directory, as its manifest describes it."""
+
+    directory: Path
+    hold_id: int
+    digests: Mapping[int, int]
+    """The state digest of each cell."""
+
+    @classmethod
+    def read(cls, directory: Path) -> CellSet:
+        """Reads the manifest. Raises BackupError, OSError."""
+        path = directory / MANIFEST
+        if not path.is_file():
+            raise BackupError(f"the directory has no {MANIFEST}: it is not a complete backup")
+        try:
+            document = json.loads(text_files.decode(path.read_bytes(), str(path)))
+            digests = {int(each["cell_id"]): int(each["state_digest"], 16) for each in document["cells"]}
+            if document["format"] == _FORMAT and 0 in digests:
+                return cls(directory, int(document["hold_id"], 16), digests)
+        except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+            pass
+        raise BackupError(f"{MANIFEST} is damaged or has an unsupported version")
+
+    def file(self, cell_id: int) -> Path:
+        """Returns the file of a cell. Raises BackupError if there is none."""
+        if cell_id not in self.digests:
+            raise BackupError(f"the backup has no cell {cell_id}, only {_listed(tuple(self.digests))}")
+        path = self.directory / file_name(cell_id)
+        if not path.is_file():
+            raise BackupError(f"{path.name} is missing")
+        return path
+
+    def check(self, cell_id: int, backup: Backup) -> None:
+        """Raises BackupError unless the backup is the one that the manifest lists for this cell."""
+        part = backup.cell
+        expected = (cell_id, self.hold_id, self.digests[cell_id])
+        if part is None or (part.cell_id, part.hold_id, backup.state_digest) != expected:
+            raise BackupError(f"{file_name(cell_id)} belongs to another backup or cell")
+        if cell_id == 0 and set(part.cell_ids) != set(self.digests):
+            raise BackupError(
+                f"{MANIFEST} lists the cells {_listed(tuple(self.digests))} of {_listed(part.cell_ids)}"
+            )
+
+
+def _listed(cell_ids: Sequence[int]) -> str:
+    return ", ".join(map(str, cell_ids))

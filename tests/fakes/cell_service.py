@@ -1,0 +1,130 @@
+"""A sharded cluster as kvctl sees it, behind one address. Each queued move ends when the map is next read."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any
+
+import grpc
+
+from kvraft.api.shards import SHARDS
+from kvraft.v1 import (
+    admin_pb2,
+    admin_pb2_grpc,
+    cell_pb2,
+    cell_pb2_grpc,
+    cluster_pb2,
+    cluster_pb2_grpc,
+)
+
+
+class FakeCells(
+    cell_pb2_grpc.CellServiceServicer,
+    cluster_pb2_grpc.ClusterServiceServicer,
+    admin_pb2_grpc.AdminServiceServicer,
+):
+    """It accepts every change; the rules of the real map are tested with real nodes."""
+
+    def __init__(self) -> None:
+        self.endpoints = ""
+        self.map = cell_pb2.ShardMap()
+        self.failing: set[int] = set()
+        """A move that begins with such a shard is restarted instead of ending."""
+        self.aborted: set[int] = set()
+        """A move that begins with such a shard is aborted."""
+        self.alarms: list[cluster_pb2.Alarm] = []
+        self.unreachable: set[int] = set()
+        self.audit: list[admin_pb2.AuditEntry] = []
+
+    def GetShardMap(self, *_: Any) -> Any:
+        for move in list(self.map.moves):
+            if move.first_shard in self.failing:
+                move.retries += 1
+                continue
+            if move.first_shard not in self.aborted:
+                for shard in range(move.first_shard, move.first_shard + move.shard_count):
+                    self.map.owners[shard] = move.destination
+            self.map.moves.remove(move)
+        return cell_pb2.GetShardMapResponse(shard_map=self.map)
+
+    def ListCells(self, *_: Any) -> Any:
+        response = cell_pb2.ListCellsResponse()
+        for cell in self.map.cells or [cell_pb2.Cell(state=cell_pb2.CELL_STATE_OPEN)]:
+            if cell.state != cell_pb2.CELL_STATE_REMOVED:
+                count = list(self.map.owners).count(cell.cell_id) if self.map.owners else SHARDS
+                status = response.cells.add(
+                    cell=cell, shard_count=count, leader_id=1, revision=7, feature_level=2
+                )
+                status.error = "no leader" if cell.cell_id in self.unreachable else ""
+                for move in self.map.moves:
+                    if move.destination == cell.cell_id:
+                        status.moves.add(
+                            move_id=move.move_id, phase=cell_pb2.MOVE_PHASE_RECEIVING, rows=1_200
+                        )
+        return response
+
+    def AddCell(self, request: Any, _: Any) -> Any:
+        if not self.map.cells:
+            self.map.owners.extend([0] * SHARDS)
+            self._add(0, "10.0.0.1:7002")
+        if request.cell_id >= len(self.map.cells):
+            self._add(request.cell_id, request.peer_addresses[0])
+        return cell_pb2.AddCellResponse(shard_map=self.map)
+
+    def _add(self, cell_id: int, peer_address: str) -> None:
+        self.map.version += 1
+        cell = self.map.cells.add(cell_id=cell_id, state=cell_pb2.CELL_STATE_OPEN)
+        cell.members.add(node_id=1, client_address=self.endpoints, peer_address=peer_address)
+
+    def DrainCell(self, request: Any, _: Any) -> Any:
+        state = cell_pb2.CELL_STATE_OPEN if request.undo else cell_pb2.CELL_STATE_DRAINING
+        self.map.cells[request.cell_id].state = state
+        return cell_pb2.DrainCellResponse(shard_map=self.map)
+
+    def RemoveCell(self, request: Any, _: Any) -> Any:
+        self.map.cells[request.cell_id].state = cell_pb2.CELL_STATE_REMOVED
+        return cell_pb2.RemoveCellResponse(shard_map=self.map)
+
+    def MoveShards(self, request: Any, _: Any) -> Any:
+        self.map.version += 1
+        self.map.moves.add(
+            move_id=self.map.version,
+            first_shard=request.first_shard,
+            shard_count=request.shard_count,
+            source=self.map.owners[request.first_shard],
+            destination=request.destination,
+        )
+        return cell_pb2.MoveShardsResponse(shard_map=self.map)
+
+    def AbortMove(self, request: Any, _: Any) -> Any:
+        for move in list(self.map.moves):
+            if 0 <= request.shard - move.first_shard < move.shard_count:
+                self.map.moves.remove(move)
+        return cell_pb2.AbortMoveResponse(shard_map=self.map)
+
+    def Status(self, *_: Any) -> Any:
+        return cluster_pb2.StatusResponse(alarms=self.alarms)
+
+    def ListAuditEntries(self, *_: Any) -> Any:
+        return admin_pb2.ListAuditEntriesResponse(entries=self.audit)
+
+
+@contextmanager
+def fake_cells() -> Iterator[FakeCells]:
+    """Serves on a free port of the loopback."""
+    cells = FakeCells()
+    with ThreadPoolExecutor(1) as threads:
+        server = grpc.server(threads)
+        cell_pb2_grpc.add_CellServiceServicer_to_server(cells, server)
+        cluster_pb2_grpc.add_ClusterServiceServicer_to_server(cells, server)
+        admin_pb2_grpc.add_AdminServiceServicer_to_server(cells, server)
+        cells.endpoints = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+        server.start()
+        try:
+            yield cells
+        finally:
+            server.stop(None).wait()
