@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from kvraft.client.users.prekeys import Prekeys
     from kvraft.client.users.sessions import Sessions
     from kvraft.client.users.settings import Settings
+    from kvraft.client.wire.cell_router import CellRouter
 
 
 class _Shared:
@@ -40,6 +41,7 @@ class _Shared:
     def __init__(self, failover: Failover) -> None:
         self._failover = failover
         self.leader = Leader(failover)
+        self.router: CellRouter | None = None
 
     @lazily
     def receive_stream(self) -> ReceiveStream:
@@ -47,9 +49,9 @@ class _Shared:
         from kvraft.client.messaging.cell_streams import CellStreams
         from kvraft.client.messaging.receive_stream import ReceiveStream
 
-        if self._failover.router is None:
+        if self.router is None:
             return ReceiveStream(self._failover, self.leader)
-        return CellStreams(self._failover, self.leader, self._failover.router)
+        return CellStreams(self._failover, self.leader, self.router)
 
     async def close(self) -> None:
         """Detaches what receives."""
@@ -100,6 +102,7 @@ class Client:
             keyed=idempotency_keys,
             routes=direct_routing,
         )
+        self._shared.router = self._pipeline.router
         self._releases = Releases(timeout_s)
 
     def with_timeout(self, timeout_s: float) -> Self:

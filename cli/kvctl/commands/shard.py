@@ -265,7 +265,7 @@ def locate(settings: Settings, *, ids: tuple[str, ...]) -> None:
         rows.append(
             {"id": each, "shard": shard_of(each), "cell_id": shard_map.cell_of(each), "moving_to": target}
         )
-    columns: Columns[dict[str, str | int | None]] = {
+    columns: Columns[dict[str, object]] = {
         "ID": lambda row: row["id"],
         "SHARD": lambda row: row["shard"],
         "CELL": lambda row: row["cell_id"],

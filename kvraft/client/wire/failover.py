@@ -6,14 +6,14 @@ import copy
 import random
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import grpc
 from google.protobuf.message import Message
 
 from kvraft.api.addresses import is_loopback
 from kvraft.api.authorization import ANONYMOUS
-from kvraft.client.wire.attempts import Attempts
+from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint, is_local, parse_endpoints
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method, ResponseT
@@ -23,10 +23,22 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.tls.files import TlsFiles
 from kvraft.v1 import cluster_pb2
 
-if TYPE_CHECKING:
-    from kvraft.client.wire.cell_router import CellRouter
-
 _STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
+
+
+class OwnerRoute(Protocol):
+    """Leads to the cell that owns the data of a request."""
+
+    @property
+    def leader(self) -> Route: ...
+
+    async def call(self, method: Method[ResponseT], request: Message, timeout_s: float) -> ResponseT: ...
+
+
+class Router(Protocol):
+    """Chooses the route of a request; None stands for the configured endpoints."""
+
+    def route_of(self, method: Method[ResponseT], request: Message) -> OwnerRoute | None: ...
 
 
 class _InUse:
@@ -70,7 +82,7 @@ class Failover:
         self.rng = random.Random()
         self.timeout_s = _timeout(timeout_s)
         self.near = Near(zone, self._endpoints, self._status) if zone else None
-        self.router: CellRouter | None = None
+        self.router: Router | None = None
         """Sends requests for user data to the owning cell, if direct routing is enabled."""
 
     def _derive(self, base: Failover, endpoints: Sequence[Endpoint]) -> None:

@@ -31,7 +31,7 @@ class Pipeline:
     """Writes and reads that may take one time. Arguments are messages, or checked: nothing about a call can
     fail once others share its batch."""
 
-    __slots__ = ("_binding", "_router", "_stream", "_timeout_s")
+    __slots__ = ("_binding", "_stream", "_timeout_s", "router")
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class Pipeline:
         self._binding = failover.binding
         self._stream = BatchStream(failover, leader, registers=registers, keyed=keyed)
         self._timeout_s = failover.timeout_s
-        self._router = failover.router = CellRouter(failover, self._stream) if routes else None
+        self.router = failover.router = CellRouter(failover, self._stream) if routes else None
 
     def with_timeout(self, timeout_s: float) -> Pipeline:
         """Returns the same pipeline for calls that may take another time."""
@@ -64,10 +64,10 @@ class Pipeline:
         call = WriteCall(command, name, loop, now_s, timeout_s or self._timeout_s)
         if call.size_bytes > REQUEST_BYTES_MAX:
             raise _too_large(name, call.size_bytes, " It was not applied.")
-        if self._router is None:
+        if self.router is None:
             stream.add(stream.writes, call, now_s)
         else:
-            stream = self._router.add_write(call, now_s)
+            stream = self.router.add_write(call, now_s)
         try:
             return await call.done
         finally:
@@ -95,8 +95,8 @@ class Pipeline:
 
     async def close(self) -> None:
         """Ends what is under way, and gives the client's number back."""
-        if self._router is not None:
-            await self._router.close()
+        if self.router is not None:
+            await self.router.close()
         await self._stream.close()
 
 

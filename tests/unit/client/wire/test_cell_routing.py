@@ -129,7 +129,7 @@ async def write_until_at(client: Client, user_id: str, node: Node) -> None:
 
 async def routed(client: Client) -> None:
     """Returns once the client has the map and has probed the cells of the three users."""
-    router = client._failover.router
+    router = client._pipeline.router
     assert router is not None
     await router.wait_for_map()
     await until(lambda: router.table)
