@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from kvraft.client.users.prekeys import Prekeys
     from kvraft.client.users.sessions import Sessions
     from kvraft.client.users.settings import Settings
+    from kvraft.client.wire.cell_router import CellRouter
 
 
 class _Shared:
@@ -41,13 +42,17 @@ class _Shared:
     def __init__(self, failover: Failover) -> None:
         self._failover = failover
         self.leader = Leader(failover)
+        self.router: CellRouter | None = None
 
     @lazily
     def receive_stream(self) -> ReceiveStream:
         """Over which all devices receive."""
+        from kvraft.client.messaging.cell_streams import CellStreams
         from kvraft.client.messaging.receive_stream import ReceiveStream
 
-        return ReceiveStream(self._failover, self.leader)
+        if self.router is None:
+            return ReceiveStream(self._failover, self.leader)
+        return CellStreams(self._failover, self.leader, self.router)
 
     async def close(self) -> None:
         """Detaches what receives."""
@@ -69,6 +74,8 @@ class Client:
     - `zone`: prefer nodes with this `zone` label for `STALE` and `AtLeast` reads.
     - `idempotency_keys`: instead of registering, send each batch of writes with a random key, which the
       cluster stores for a day. Retries are safe, and a short-lived program saves two round trips.
+    - `direct_routing`: on a sharded cluster, send each user's and group's requests to the cell that owns it,
+      over separate connections. If False, the configured endpoints proxy them.
 
     A client is bound to the process that created it and the event loop of its first call; calls from any
     other raise RuntimeError. A process forked after its parent used a client cannot create one. Raises
@@ -85,12 +92,18 @@ class Client:
         register: bool = True,
         zone: str = "",
         idempotency_keys: bool = False,
+        direct_routing: bool = True,
     ) -> None:
         self._failover = Failover(endpoints, timeout_s, tls, token, zone)
         self._shared = _Shared(self._failover)
         self._pipeline = Pipeline(
-            self._failover, self._shared.leader, registers=register, keyed=idempotency_keys
+            self._failover,
+            self._shared.leader,
+            registers=register,
+            keyed=idempotency_keys,
+            routes=direct_routing,
         )
+        self._shared.router = self._pipeline.router
         self._releases = Releases(timeout_s)
 
     def with_timeout(self, timeout_s: float) -> Self:

@@ -46,6 +46,7 @@ class SyncClient:
         register: bool = True,
         zone: str = "",
         idempotency_keys: bool = False,
+        direct_routing: bool = True,
     ) -> None:
         self._client = Client(
             endpoints,
@@ -55,6 +56,7 @@ class SyncClient:
             register=register,
             zone=zone,
             idempotency_keys=idempotency_keys,
+            direct_routing=direct_routing,
         )
         self._thread = LoopThread()
 
