@@ -22,50 +22,53 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from kvraft.internal.v1 import media_row_pb2 as kvraft_dot_internal_dot_v1_dot_media__row__pb2
 from kvraft.v1 import cell_pb2 as kvraft_dot_v1_dot_cell__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dkvraft/internal/v1/cell.proto\x12\x12kvraft.internal.v1\x1a\x14kvraft/v1/cell.proto\"5\n\x08StateRow\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"T\n\x07\x43\x65llRow\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0e\n\x06secret\x18\x02 \x01(\x0c\x12\x16\n\x0esince_revision\x18\x03 \x01(\x04\x12\x10\n\x08since_ms\x18\x04 \x01(\x04\"\xda\x01\n\x07MoveRow\x12\"\n\x04move\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.ShardMove\x12#\n\x05phase\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.MovePhase\x12\x10\n\x08phase_ms\x18\x03 \x01(\x04\x12\x0e\n\x06\x63hunks\x18\x04 \x01(\x04\x12\x0c\n\x04rows\x18\x05 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x06 \x01(\x06\x12\x33\n\x04seal\x18\x07 \x01(\x0b\x32%.kvraft.internal.v1.ShardCommand.Seal\x12\x11\n\tsweep_key\x18\x08 \x01(\x0c\"\xa4\x04\n\x0b\x43\x65llCommand\x12+\n\x04join\x18\x01 \x01(\x0b\x32\x1b.kvraft.internal.v1.CellRowH\x00\x12\x34\n\nchange_map\x18\x02 \x01(\x0b\x32\x1e.kvraft.internal.v1.MapCommandH\x00\x12\'\n\x08\x63opy_map\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.ShardMapH\x00\x12\x34\n\tcopy_auth\x18\x04 \x01(\x0b\x32\x1f.kvraft.internal.v1.RowsCommandH\x00\x12<\n\x11merge_revocations\x18\x05 \x01(\x0b\x32\x1f.kvraft.internal.v1.RowsCommandH\x00\x12\x31\n\x05shard\x18\x06 \x01(\x0b\x32 .kvraft.internal.v1.ShardCommandH\x00\x12\x32\n\x07\x64\x65liver\x18\x07 \x01(\x0b\x32\x1f.kvraft.internal.v1.OutboxEntryH\x00\x12\x32\n\x07\x63onfirm\x18\x08 \x01(\x0b\x32\x1f.kvraft.internal.v1.OutboxEntryH\x00\x12>\n\x0c\x65nd_sessions\x18\t \x01(\x0b\x32&.kvraft.internal.v1.EndSessionsCommandH\x00\x12/\n\x04hold\x18\n \x01(\x0b\x32\x1f.kvraft.internal.v1.HoldCommandH\x00\x42\t\n\x07\x63ommand\"9\n\x0bRowsCommand\x12*\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\"A\n\x12\x45ndSessionsCommand\x12\x11\n\tlease_ids\x18\x01 \x03(\x04\x12\x18\n\x10through_revision\x18\x02 \x01(\x04\"3\n\x0bHoldCommand\x12\x0f\n\x07hold_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x64uration_ms\x18\x02 \x01(\x04\"\xd6\x01\n\nMapCommand\x12#\n\x08put_cell\x18\x01 \x01(\x0b\x32\x0f.kvraft.v1.CellH\x00\x12$\n\tset_state\x18\x02 \x01(\x0b\x32\x0f.kvraft.v1.CellH\x00\x12-\n\x05\x62\x65gin\x18\x03 \x01(\x0b\x32\x1c.kvraft.v1.MoveShardsRequestH\x00\x12\x0f\n\x05\x61\x62ort\x18\x04 \x01(\rH\x00\x12\x0f\n\x05retry\x18\x05 \x01(\x04H\x00\x12\x10\n\x06\x63ommit\x18\x06 \x01(\x04H\x00\x12\x10\n\x06\x66inish\x18\x07 \x01(\x04H\x00\x42\x08\n\x06\x63hange\"\x80\x04\n\x0cShardCommand\x12\"\n\x04move\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.ShardMove\x12\x33\n\x04step\x18\x02 \x01(\x0e\x32%.kvraft.internal.v1.ShardCommand.Step\x12*\n\x04rows\x18\x03 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\r\n\x05\x63hunk\x18\x04 \x01(\x04\x12\x33\n\x04seal\x18\x05 \x01(\x0b\x32%.kvraft.internal.v1.ShardCommand.Seal\x1a`\n\x04Seal\x12\x0c\n\x04rows\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x06\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x10\n\x08\x63lock_ms\x18\x04 \x01(\x04\x12\x16\n\x0esequence_floor\x18\x05 \x01(\x04\"\xc4\x01\n\x04Step\x12\x14\n\x10STEP_UNSPECIFIED\x10\x00\x12\r\n\tSTEP_OPEN\x10\x01\x12\x0e\n\nSTEP_LEAVE\x10\x02\x12\x11\n\rSTEP_LOCALIZE\x10\x03\x12\x0f\n\x0bSTEP_IMPORT\x10\x04\x12\x0f\n\x0bSTEP_FREEZE\x10\x05\x12\x0f\n\x0bSTEP_VERIFY\x10\x06\x12\x0e\n\nSTEP_ADOPT\x10\x07\x12\x10\n\x0cSTEP_RELEASE\x10\x08\x12\x0f\n\x0bSTEP_CANCEL\x10\t\x12\x0e\n\nSTEP_SWEEP\x10\n\"k\n\x0bOutboxEntry\x12\x0e\n\x06source\x18\x01 \x01(\r\x12\x13\n\x0b\x64\x65stination\x18\x02 \x01(\r\x12\x0b\n\x03seq\x18\x03 \x01(\x04\x12*\n\x06\x65\x66\x66\x65\x63t\x18\x04 \x01(\x0b\x32\x1a.kvraft.internal.v1.Effect\"\xa2\x07\n\x06\x45\x66\x66\x65\x63t\x12\x11\n\towner_ids\x18\x01 \x03(\t\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x10\n\x08\x63lock_ms\x18\x03 \x01(\x04\x12\x0f\n\x07message\x18\x04 \x01(\x0c\x12\x0f\n\x07\x62ody_id\x18\x05 \x01(\x04\x12\x35\n\x07\x65nqueue\x18\n \x01(\x0b\x32\".kvraft.internal.v1.Effect.EnqueueH\x00\x12\x19\n\x0fkeep_for_sender\x18\x0b \x01(\x08H\x00\x12\x33\n\x06marker\x18\x0c \x01(\x0b\x32!.kvraft.internal.v1.Effect.MarkerH\x00\x12\x10\n\x06joined\x18\r \x01(\tH\x00\x12\x0e\n\x04left\x18\x0e \x01(\tH\x00\x12\x33\n\x06\x65rased\x18\x0f \x01(\x0b\x32!.kvraft.internal.v1.Effect.ErasedH\x00\x12\x33\n\x06\x63hange\x18\x10 \x01(\x0b\x32!.kvraft.internal.v1.Effect.ChangeH\x00\x12=\n\x08sessions\x18\x11 \x01(\x0b\x32).kvraft.internal.v1.Effect.SessionChangesH\x00\x12\x36\n\x0brevocations\x18\x12 \x01(\x0b\x32\x1f.kvraft.internal.v1.RowsCommandH\x00\x1a\x9c\x01\n\x07\x45nqueue\x12\x0e\n\x06\x64ue_ms\x18\x01 \x01(\x04\x12\x11\n\texpire_ms\x18\x02 \x01(\x04\x12\x14\n\x0c\x63ollapse_key\x18\x03 \x01(\t\x12\x15\n\rhonors_blocks\x18\x04 \x01(\x08\x12\x11\n\tdevice_id\x18\x05 \x01(\t\x12\x12\n\nlog_number\x18\x06 \x01(\x04\x12\x1a\n\x12log_floor_revision\x18\x07 \x01(\x04\x1a\x32\n\x06Marker\x12\x16\n\x0e\x61\x66ter_revision\x18\x01 \x01(\x04\x12\x10\n\x08notifies\x18\x02 \x01(\x08\x1a\x30\n\x06\x45rased\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x15\n\rjoin_revision\x18\x02 \x01(\x04\x1a\x38\n\x06\x43hange\x12.\n\x08payloads\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x1al\n\x0eSessionChanges\x12*\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12.\n\x08previous\x18\x02 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRowB\x08\n\x06\x65\x66\x66\x65\x63tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dkvraft/internal/v1/cell.proto\x12\x12kvraft.internal.v1\x1a\"kvraft/internal/v1/media_row.proto\x1a\x14kvraft/v1/cell.proto\"5\n\x08StateRow\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"T\n\x07\x43\x65llRow\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0e\n\x06secret\x18\x02 \x01(\x0c\x12\x16\n\x0esince_revision\x18\x03 \x01(\x04\x12\x10\n\x08since_ms\x18\x04 \x01(\x04\"\xda\x01\n\x07MoveRow\x12\"\n\x04move\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.ShardMove\x12#\n\x05phase\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.MovePhase\x12\x10\n\x08phase_ms\x18\x03 \x01(\x04\x12\x0e\n\x06\x63hunks\x18\x04 \x01(\x04\x12\x0c\n\x04rows\x18\x05 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x06 \x01(\x06\x12\x33\n\x04seal\x18\x07 \x01(\x0b\x32%.kvraft.internal.v1.ShardCommand.Seal\x12\x11\n\tsweep_key\x18\x08 \x01(\x0c\"\xa4\x04\n\x0b\x43\x65llCommand\x12+\n\x04join\x18\x01 \x01(\x0b\x32\x1b.kvraft.internal.v1.CellRowH\x00\x12\x34\n\nchange_map\x18\x02 \x01(\x0b\x32\x1e.kvraft.internal.v1.MapCommandH\x00\x12\'\n\x08\x63opy_map\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.ShardMapH\x00\x12\x34\n\tcopy_auth\x18\x04 \x01(\x0b\x32\x1f.kvraft.internal.v1.RowsCommandH\x00\x12<\n\x11merge_revocations\x18\x05 \x01(\x0b\x32\x1f.kvraft.internal.v1.RowsCommandH\x00\x12\x31\n\x05shard\x18\x06 \x01(\x0b\x32 .kvraft.internal.v1.ShardCommandH\x00\x12\x32\n\x07\x64\x65liver\x18\x07 \x01(\x0b\x32\x1f.kvraft.internal.v1.OutboxEntryH\x00\x12\x32\n\x07\x63onfirm\x18\x08 \x01(\x0b\x32\x1f.kvraft.internal.v1.OutboxEntryH\x00\x12>\n\x0c\x65nd_sessions\x18\t \x01(\x0b\x32&.kvraft.internal.v1.EndSessionsCommandH\x00\x12/\n\x04hold\x18\n \x01(\x0b\x32\x1f.kvraft.internal.v1.HoldCommandH\x00\x42\t\n\x07\x63ommand\"9\n\x0bRowsCommand\x12*\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\"A\n\x12\x45ndSessionsCommand\x12\x11\n\tlease_ids\x18\x01 \x03(\x04\x12\x18\n\x10through_revision\x18\x02 \x01(\x04\"3\n\x0bHoldCommand\x12\x0f\n\x07hold_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x64uration_ms\x18\x02 \x01(\x04\"\xd6\x01\n\nMapCommand\x12#\n\x08put_cell\x18\x01 \x01(\x0b\x32\x0f.kvraft.v1.CellH\x00\x12$\n\tset_state\x18\x02 \x01(\x0b\x32\x0f.kvraft.v1.CellH\x00\x12-\n\x05\x62\x65gin\x18\x03 \x01(\x0b\x32\x1c.kvraft.v1.MoveShardsRequestH\x00\x12\x0f\n\x05\x61\x62ort\x18\x04 \x01(\rH\x00\x12\x0f\n\x05retry\x18\x05 \x01(\x04H\x00\x12\x10\n\x06\x63ommit\x18\x06 \x01(\x04H\x00\x12\x10\n\x06\x66inish\x18\x07 \x01(\x04H\x00\x42\x08\n\x06\x63hange\"\x80\x04\n\x0cShardCommand\x12\"\n\x04move\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.ShardMove\x12\x33\n\x04step\x18\x02 \x01(\x0e\x32%.kvraft.internal.v1.ShardCommand.Step\x12*\n\x04rows\x18\x03 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\r\n\x05\x63hunk\x18\x04 \x01(\x04\x12\x33\n\x04seal\x18\x05 \x01(\x0b\x32%.kvraft.internal.v1.ShardCommand.Seal\x1a`\n\x04Seal\x12\x0c\n\x04rows\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x06\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x10\n\x08\x63lock_ms\x18\x04 \x01(\x04\x12\x16\n\x0esequence_floor\x18\x05 \x01(\x04\"\xc4\x01\n\x04Step\x12\x14\n\x10STEP_UNSPECIFIED\x10\x00\x12\r\n\tSTEP_OPEN\x10\x01\x12\x0e\n\nSTEP_LEAVE\x10\x02\x12\x11\n\rSTEP_LOCALIZE\x10\x03\x12\x0f\n\x0bSTEP_IMPORT\x10\x04\x12\x0f\n\x0bSTEP_FREEZE\x10\x05\x12\x0f\n\x0bSTEP_VERIFY\x10\x06\x12\x0e\n\nSTEP_ADOPT\x10\x07\x12\x10\n\x0cSTEP_RELEASE\x10\x08\x12\x0f\n\x0bSTEP_CANCEL\x10\t\x12\x0e\n\nSTEP_SWEEP\x10\n\"k\n\x0bOutboxEntry\x12\x0e\n\x06source\x18\x01 \x01(\r\x12\x13\n\x0b\x64\x65stination\x18\x02 \x01(\r\x12\x0b\n\x03seq\x18\x03 \x01(\x04\x12*\n\x06\x65\x66\x66\x65\x63t\x18\x04 \x01(\x0b\x32\x1a.kvraft.internal.v1.Effect\"\xc5\t\n\x06\x45\x66\x66\x65\x63t\x12\x11\n\towner_ids\x18\x01 \x03(\t\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x10\n\x08\x63lock_ms\x18\x03 \x01(\x04\x12\x0f\n\x07message\x18\x04 \x01(\x0c\x12\x0f\n\x07\x62ody_id\x18\x05 \x01(\x04\x12\x35\n\x07\x65nqueue\x18\n \x01(\x0b\x32\".kvraft.internal.v1.Effect.EnqueueH\x00\x12\x19\n\x0fkeep_for_sender\x18\x0b \x01(\x08H\x00\x12\x33\n\x06marker\x18\x0c \x01(\x0b\x32!.kvraft.internal.v1.Effect.MarkerH\x00\x12\x10\n\x06joined\x18\r \x01(\tH\x00\x12\x0e\n\x04left\x18\x0e \x01(\tH\x00\x12\x33\n\x06\x65rased\x18\x0f \x01(\x0b\x32!.kvraft.internal.v1.Effect.ErasedH\x00\x12\x33\n\x06\x63hange\x18\x10 \x01(\x0b\x32!.kvraft.internal.v1.Effect.ChangeH\x00\x12=\n\x08sessions\x18\x11 \x01(\x0b\x32).kvraft.internal.v1.Effect.SessionChangesH\x00\x12\x36\n\x0brevocations\x18\x12 \x01(\x0b\x32\x1f.kvraft.internal.v1.RowsCommandH\x00\x12<\n\x0bmedia_share\x18\x13 \x01(\x0b\x32%.kvraft.internal.v1.Effect.MediaShareH\x00\x12\x41\n\x10media_withdrawal\x18\x14 \x01(\x0b\x32%.kvraft.internal.v1.Effect.MediaShareH\x00\x12\x16\n\x0cmedia_unlink\x18\x15 \x01(\x0cH\x00\x12\x16\n\x0cmedia_reader\x18\x16 \x01(\x08H\x00\x1ap\n\nMediaShare\x12\x0c\n\x04\x66ile\x18\x01 \x01(\x0c\x12\x13\n\x0bobject_name\x18\x02 \x01(\x0c\x12\x0f\n\x07message\x18\x03 \x01(\x0c\x12.\n\x03row\x18\x04 \x01(\x0b\x32!.kvraft.internal.v1.MediaShareRow\x1a\x9c\x01\n\x07\x45nqueue\x12\x0e\n\x06\x64ue_ms\x18\x01 \x01(\x04\x12\x11\n\texpire_ms\x18\x02 \x01(\x04\x12\x14\n\x0c\x63ollapse_key\x18\x03 \x01(\t\x12\x15\n\rhonors_blocks\x18\x04 \x01(\x08\x12\x11\n\tdevice_id\x18\x05 \x01(\t\x12\x12\n\nlog_number\x18\x06 \x01(\x04\x12\x1a\n\x12log_floor_revision\x18\x07 \x01(\x04\x1a\x32\n\x06Marker\x12\x16\n\x0e\x61\x66ter_revision\x18\x01 \x01(\x04\x12\x10\n\x08notifies\x18\x02 \x01(\x08\x1a\x30\n\x06\x45rased\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x15\n\rjoin_revision\x18\x02 \x01(\x04\x1a\x38\n\x06\x43hange\x12.\n\x08payloads\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x1al\n\x0eSessionChanges\x12*\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12.\n\x08previous\x18\x02 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRowB\x08\n\x06\x65\x66\x66\x65\x63tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.internal.v1.cell_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_STATEROW']._serialized_start=75
-  _globals['_STATEROW']._serialized_end=128
-  _globals['_CELLROW']._serialized_start=130
-  _globals['_CELLROW']._serialized_end=214
-  _globals['_MOVEROW']._serialized_start=217
-  _globals['_MOVEROW']._serialized_end=435
-  _globals['_CELLCOMMAND']._serialized_start=438
-  _globals['_CELLCOMMAND']._serialized_end=986
-  _globals['_ROWSCOMMAND']._serialized_start=988
-  _globals['_ROWSCOMMAND']._serialized_end=1045
-  _globals['_ENDSESSIONSCOMMAND']._serialized_start=1047
-  _globals['_ENDSESSIONSCOMMAND']._serialized_end=1112
-  _globals['_HOLDCOMMAND']._serialized_start=1114
-  _globals['_HOLDCOMMAND']._serialized_end=1165
-  _globals['_MAPCOMMAND']._serialized_start=1168
-  _globals['_MAPCOMMAND']._serialized_end=1382
-  _globals['_SHARDCOMMAND']._serialized_start=1385
-  _globals['_SHARDCOMMAND']._serialized_end=1897
-  _globals['_SHARDCOMMAND_SEAL']._serialized_start=1602
-  _globals['_SHARDCOMMAND_SEAL']._serialized_end=1698
-  _globals['_SHARDCOMMAND_STEP']._serialized_start=1701
-  _globals['_SHARDCOMMAND_STEP']._serialized_end=1897
-  _globals['_OUTBOXENTRY']._serialized_start=1899
-  _globals['_OUTBOXENTRY']._serialized_end=2006
-  _globals['_EFFECT']._serialized_start=2009
-  _globals['_EFFECT']._serialized_end=2939
-  _globals['_EFFECT_ENQUEUE']._serialized_start=2503
-  _globals['_EFFECT_ENQUEUE']._serialized_end=2659
-  _globals['_EFFECT_MARKER']._serialized_start=2661
-  _globals['_EFFECT_MARKER']._serialized_end=2711
-  _globals['_EFFECT_ERASED']._serialized_start=2713
-  _globals['_EFFECT_ERASED']._serialized_end=2761
-  _globals['_EFFECT_CHANGE']._serialized_start=2763
-  _globals['_EFFECT_CHANGE']._serialized_end=2819
-  _globals['_EFFECT_SESSIONCHANGES']._serialized_start=2821
-  _globals['_EFFECT_SESSIONCHANGES']._serialized_end=2929
+  _globals['_STATEROW']._serialized_start=111
+  _globals['_STATEROW']._serialized_end=164
+  _globals['_CELLROW']._serialized_start=166
+  _globals['_CELLROW']._serialized_end=250
+  _globals['_MOVEROW']._serialized_start=253
+  _globals['_MOVEROW']._serialized_end=471
+  _globals['_CELLCOMMAND']._serialized_start=474
+  _globals['_CELLCOMMAND']._serialized_end=1022
+  _globals['_ROWSCOMMAND']._serialized_start=1024
+  _globals['_ROWSCOMMAND']._serialized_end=1081
+  _globals['_ENDSESSIONSCOMMAND']._serialized_start=1083
+  _globals['_ENDSESSIONSCOMMAND']._serialized_end=1148
+  _globals['_HOLDCOMMAND']._serialized_start=1150
+  _globals['_HOLDCOMMAND']._serialized_end=1201
+  _globals['_MAPCOMMAND']._serialized_start=1204
+  _globals['_MAPCOMMAND']._serialized_end=1418
+  _globals['_SHARDCOMMAND']._serialized_start=1421
+  _globals['_SHARDCOMMAND']._serialized_end=1933
+  _globals['_SHARDCOMMAND_SEAL']._serialized_start=1638
+  _globals['_SHARDCOMMAND_SEAL']._serialized_end=1734
+  _globals['_SHARDCOMMAND_STEP']._serialized_start=1737
+  _globals['_SHARDCOMMAND_STEP']._serialized_end=1933
+  _globals['_OUTBOXENTRY']._serialized_start=1935
+  _globals['_OUTBOXENTRY']._serialized_end=2042
+  _globals['_EFFECT']._serialized_start=2045
+  _globals['_EFFECT']._serialized_end=3266
+  _globals['_EFFECT_MEDIASHARE']._serialized_start=2715
+  _globals['_EFFECT_MEDIASHARE']._serialized_end=2827
+  _globals['_EFFECT_ENQUEUE']._serialized_start=2830
+  _globals['_EFFECT_ENQUEUE']._serialized_end=2986
+  _globals['_EFFECT_MARKER']._serialized_start=2988
+  _globals['_EFFECT_MARKER']._serialized_end=3038
+  _globals['_EFFECT_ERASED']._serialized_start=3040
+  _globals['_EFFECT_ERASED']._serialized_end=3088
+  _globals['_EFFECT_CHANGE']._serialized_start=3090
+  _globals['_EFFECT_CHANGE']._serialized_end=3146
+  _globals['_EFFECT_SESSIONCHANGES']._serialized_start=3148
+  _globals['_EFFECT_SESSIONCHANGES']._serialized_end=3256
 # @@protoc_insertion_point(module_scope)

@@ -1,3 +1,4 @@
+from kvraft.internal.v1 import media_row_pb2 as _media_row_pb2
 from kvraft.v1 import cell_pb2 as _cell_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -176,7 +177,18 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader")
+    class MediaShare(_message.Message):
+        __slots__ = ("file", "object_name", "message", "row")
+        FILE_FIELD_NUMBER: _ClassVar[int]
+        OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
+        MESSAGE_FIELD_NUMBER: _ClassVar[int]
+        ROW_FIELD_NUMBER: _ClassVar[int]
+        file: bytes
+        object_name: bytes
+        message: bytes
+        row: _media_row_pb2.MediaShareRow
+        def __init__(self, file: _Optional[bytes] = ..., object_name: _Optional[bytes] = ..., message: _Optional[bytes] = ..., row: _Optional[_Union[_media_row_pb2.MediaShareRow, _Mapping]] = ...) -> None: ...
     class Enqueue(_message.Message):
         __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision")
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
@@ -234,6 +246,10 @@ class Effect(_message.Message):
     CHANGE_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     REVOCATIONS_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_SHARE_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_WITHDRAWAL_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_UNLINK_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_READER_FIELD_NUMBER: _ClassVar[int]
     owner_ids: _containers.RepeatedScalarFieldContainer[str]
     revision: int
     clock_ms: int
@@ -248,4 +264,8 @@ class Effect(_message.Message):
     change: Effect.Change
     sessions: Effect.SessionChanges
     revocations: RowsCommand
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ...) -> None: ...
+    media_share: Effect.MediaShare
+    media_withdrawal: Effect.MediaShare
+    media_unlink: bytes
+    media_reader: bool
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ...) -> None: ...

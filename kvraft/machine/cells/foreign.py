@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from kvraft.api import media_uris
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import keys as machine_keys
 from kvraft.machine.cells import shards
-from kvraft.machine.users import conversations, history_rows, keys, lookups
+from kvraft.machine.users import conversations, history_rows, keys, lookups, media_shares
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, history_pb2, message_pb2, session_pb2, user_data_pb2
 
@@ -74,7 +75,16 @@ def _of_open_session(request: session_pb2.OpenSessionRequest) -> Reads | None:
 
 
 def _of_send(request: message_pb2.SendMessageRequest) -> Reads | None:
-    return _rows([keys.user_key(request.message.sender_id)]) if request.device_payloads else None
+    sender_id, file = request.message.sender_id, media_uris.parse(request.message.media.uri)
+
+    def read(state: StateReader) -> None:
+        if request.device_payloads:
+            state.get(keys.user_key(sender_id))
+        if file is not None:
+            media_shares.reader_floor(state, sender_id)
+            media_shares.readable(state, *file, sender_id)
+
+    return read if request.device_payloads or file is not None else None
 
 
 def _of_change(request: message_pb2.EditMessageRequest | message_pb2.DeleteMessageRequest) -> Reads | None:

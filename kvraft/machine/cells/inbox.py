@@ -23,6 +23,8 @@ from kvraft.machine.users import (
     history_insertion,
     letters,
     lookups,
+    media_links,
+    media_shares,
     membership_events,
     read_receipts,
 )
@@ -124,6 +126,12 @@ HANDLERS: dict[str, Callable[[UserSpace, Effect], Iterator[int] | None]] = {
     "left": _left,
     "erased": _erased,
     "change": edit_letters.receive,
+    "media_share": media_shares.add_share,
+    "media_withdrawal": media_shares.remove_share,
+    "media_unlink": lambda space, effect: media_links.delete(space, effect.media_unlink),
+    "media_reader": lambda space, effect: media_shares.add_reader(
+        space, effect.owner_ids[0], effect.revision
+    ),
     "sessions": _record_sessions,
     "revocations": lambda space, effect: copies.merge_revocations(space, effect.revocations),
 }

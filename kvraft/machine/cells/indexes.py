@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from kvraft.internal.v1 import row_pb2
+from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine.cells import outbox, shards
-from kvraft.machine.users import due_index, history_rows, keys, push_feed, timers
+from kvraft.machine.users import due_index, history_rows, keys, media, media_rows, push_feed, timers
 from kvraft.machine.users.space import UserSpace
 
 _KIND_AT = 3
@@ -27,6 +28,17 @@ def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes |
         space.delete(row_key, previous)
     if row_key.startswith(shards.OWNERS) and row_key[_KIND_AT] == keys.RowKind.LEASE_SESSION:
         _index_lease(space, keys.session_of_lease_row(row_key)[0], keys.slot_of_row(row_key))
+    if _is_media_file(row_key):
+        for sign, each in ((-1, previous), (1, row)):
+            if each is not None:
+                media.add_usage(space, media_rows.TOTAL, sign, sign * MediaRow.FromString(each).size_bytes)
+
+
+def _is_media_file(row_key: bytes) -> bool:
+    if not row_key.startswith(shards.OWNERS) or row_key[_KIND_AT] != keys.RowKind.USER:
+        return False
+    rest = row_key[len(keys.owner_prefix(row_key)) :]
+    return rest.startswith(media_rows.TAG + media_rows.FILE) and not rest.partition(b"\0")[2]
 
 
 def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
@@ -39,6 +51,10 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
         return [] if index_key is None else [(index_key, keys.NO_ROW)]
     if kind not in (keys.RowKind.USER, keys.RowKind.GROUP_HISTORY):
         return []
+    if _is_media_file(row_key):
+        file = MediaRow.FromString(row)
+        timer = [timers.key(file.due_ms, media_rows.TAG, row_key)] if file.due_ms else []
+        return [(each, keys.NO_ROW) for each in (media_rows.OBJECTS + file.object_name, *timer)]
     rest = row_key[len(keys.owner_prefix(row_key)) :]
     if rest.startswith(history_rows.THREAD):
         return [

@@ -79,9 +79,14 @@ def is_local(space: UserSpace, source_id: str, owner_id: str) -> bool:
     return space.shards is None or _is_direct(space, shard_of(source_id), shard_of(owner_id))
 
 
+def is_local_shard(space: UserSpace, source_id: str, shard: int) -> bool:
+    """Like `is_local`, for the rows of a shard."""
+    return space.shards is None or _is_direct(space, shard_of(source_id), shard)
+
+
 def is_home(space: UserSpace, source_id: str) -> bool:
     """Returns whether a command of an owner can change the rows of cell 0 at once."""
-    return space.shards is None or _is_direct(space, shard_of(source_id), shards.HOME)
+    return is_local_shard(space, source_id, shards.HOME)
 
 
 def split(space: UserSpace, source_id: str, owner_ids: Iterable[str]) -> tuple[list[str], Remote]:

@@ -43,6 +43,8 @@ def shard_of_command(command: command_pb2.Command) -> int | None:
         return None if kind in _OF_EVERY_CELL else HOME
     if owner_id := owner_of(command.user_data):
         return shard_of(owner_id)
+    if command.user_data.HasField("bind_media_store"):
+        return HOME
     operation = _OPERATIONS.get(command.user_data.WhichOneof("command") or "")
     return None if operation is None else _OF_RESOURCES.get(operation.resource)
 

@@ -43,6 +43,7 @@ OWNERS, DUE = b"\x04", b"\x06"
 _SLOT_AT = {0x04: 1, 0x05: 5, 0x06: 1}
 _INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11}
 _PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
+_MEDIA_STORE = b"\x0f\x00"
 
 
 def cell(state: StateReader) -> cell_pb2.CellRow | None:
@@ -63,8 +64,8 @@ def of_row(row_key: bytes) -> int | None:
 
 
 def location(row_key: bytes) -> int | None:
-    """Like `of_row`, but returns HOME for keys and leases. None: every cell has its own such rows."""
-    return HOME if row_key[0] in (1, 2) else of_row(row_key)
+    """Like `of_row`, but returns HOME for keys, leases and the media store. None: every cell has its own."""
+    return HOME if row_key[0] in (1, 2) or row_key == _MEDIA_STORE else of_row(row_key)
 
 
 def _of_row_or_index(row_key: bytes) -> int | None:

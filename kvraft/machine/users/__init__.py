@@ -21,7 +21,8 @@ Modules:
     prekeys                         public keys for end-to-end encryption
     letters, lookups                cross-owner effects and reads
     media, media_rows               commands and rows for the metadata of media files
-    media_shares, media_check       permissions on media files, and invariant checks
+    media_shares, media_links       permissions on media files, and the links from messages to them
+    media_check                     their invariant checks
     sends, bodies, sent             enqueueing, message bodies and deduplication records
     queues, open_queue, queue_rows  reading, modifying and encoding a queue
     sequences                       the first sequence number of a new queue

@@ -124,6 +124,9 @@ class StateCheck:
             kind = keys.kind_of_row(row_key)
             if kind in (keys.RowKind.OUTBOX, keys.RowKind.INBOX):
                 continue
+            if kind is keys.RowKind.MEDIA_LINK:
+                self.media.link(row_key, row)
+                continue
             if kind is keys.RowKind.BODY:
                 self._body(row_key, row)
                 continue

@@ -100,6 +100,7 @@ class RowKind(IntEnum):
     OUTBOX = 5
     INBOX = 6
     GROUP_HISTORY = 7
+    MEDIA_LINK = 8
 
 
 OWNED = (_OWNED, _SENT)

@@ -35,6 +35,8 @@ class Finding(NamedTuple):
 class Report(Protocol):
     """Where those who check a part of the rows say what they find."""
 
+    is_sharded: bool
+
     @property
     def state(self) -> StateReader: ...
 

@@ -14,7 +14,7 @@ from kvraft.api.limits import MEDIA_FILES_MAX, MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine.results import Failed
-from kvraft.machine.users import keys, media_rows, timers
+from kvraft.machine.users import keys, media_links, media_rows, timers
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.space import ROW_WORK, UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -141,7 +141,7 @@ def remove(space: UserSpace, file: bytes, row: MediaRow) -> None:
     for row_key, stored in list(media_rows.prefixed(space.state, file)):
         space.delete(row_key, stored)
         if message := row_key[len(file) :]:
-            space.delete(media_rows.MESSAGES + message + row.object_name, file)
+            media_links.unlink(space, file, media_rows.link_key(message, row.object_name))
     if row.due_ms:
         timers.delete(space, row.due_ms, media_rows.TAG, file)
     space.delete(media_rows.OBJECTS + row.object_name, keys.NO_ROW)
@@ -172,10 +172,15 @@ def after_restore(space: UserSpace) -> None:
 
 def _count(space: UserSpace, user_id: str, files: int, size_bytes: int) -> None:
     for row_key in (media_rows.usage_key(user_id), media_rows.TOTAL):
-        previous, used = space.get(row_key), media_rows.usage(space.state, row_key)
-        used.files += files
-        used.size_bytes += size_bytes
-        if used.files:
-            space.put(row_key, used.SerializeToString(deterministic=True), previous)
-        elif previous is not None:
-            space.delete(row_key, previous)
+        add_usage(space, row_key, files, size_bytes)
+
+
+def add_usage(space: UserSpace, row_key: bytes, files: int, size_bytes: int) -> None:
+    """Changes the usage of a user or of the cell."""
+    previous, used = space.get(row_key), media_rows.usage(space.state, row_key)
+    used.files += files
+    used.size_bytes += size_bytes
+    if used.files:
+        space.put(row_key, used.SerializeToString(deterministic=True), previous)
+    elif previous is not None:
+        space.delete(row_key, previous)

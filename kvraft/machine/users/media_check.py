@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow, MediaStoreRow, MediaUsageRow
+from kvraft.machine.cells import shards
 from kvraft.machine.users import keys, media_rows, timers
 from kvraft.machine.users.laws import (
     COUNTER_LAW,
@@ -46,10 +47,17 @@ class MediaCheck:
         elif message:
             MediaShareRow.FromString(row)
             owner = self._report.owner(file, MediaRow.FromString, subject)
-            if owner is not None and self._get(media_rows.MESSAGES + message + owner.object_name) != file:
+            if owner is None or self._report.is_sharded:
+                return
+            if self._get(media_rows.link_key(message, owner.object_name)) != file:
                 self._report.found(MISPLACED_INDEX, subject, "a share is not indexed under its message")
         else:
             self._file(subject, file, MediaRow.FromString(row))
+
+    def link(self, row_key: bytes, file: bytes) -> None:
+        """Checks a link from a message to a file."""
+        if not self._report.is_sharded and self._get(file + media_rows.message_of_link(row_key)) is None:
+            self._report.found(MISPLACED_INDEX, _SUBJECT, f"link {row_key.hex()} has no share")
 
     def finish_user(self) -> None:
         """Compares the usage of the user whose rows have ended."""
@@ -60,6 +68,8 @@ class MediaCheck:
     def shared_rows(self) -> Iterator[None]:
         """Checks the rows that belong to no user, stopping at each."""
         state, found = self._report.state, self._report.found
+        if shards.is_moving(state):
+            return  # the totals include files of shards that were not checked
         self._compare(_SUBJECT, media_rows.TOTAL, self._total)
         objects = 0
         for _ in media_rows.prefixed(state, media_rows.OBJECTS):
@@ -75,10 +85,6 @@ class MediaCheck:
             yield
             if self._get(media_rows.OBJECTS + entry[-media_rows.NAME_BYTES :]) is not None:
                 found(DANGLING_REFERENCE, _SUBJECT, f"garbage entry {entry.hex()} names an object in use")
-        for row_key, file in media_rows.prefixed(state, media_rows.MESSAGES):
-            yield
-            if self._get(file + row_key[len(media_rows.MESSAGES) : -media_rows.NAME_BYTES]) is None:
-                found(MISPLACED_INDEX, _SUBJECT, f"index row {row_key.hex()} has no share")
         if self._get(media_rows.STORE) is not None:
             self._report.owner(media_rows.STORE, MediaStoreRow.FromString, "media store")
 

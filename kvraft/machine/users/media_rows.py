@@ -4,13 +4,13 @@
     U m 01                          the revision since which the user can be a reader of others' files
     U m 02 <media id> 00            a file or unfinished upload
     U m 02 <media id> 00 <message>  a share: the access that one message gives to the file
+    04 S 08 <digest> <object>       a link: the file that a message to an owner of the slot references
     0f 00                           the identity of the object store
     0f 01                           the usage of all users
     0f 02 <object>                  the objects in use
     0f 03 <revision> <object>       garbage: objects to delete from the store
-    0f 04 <message> <object>        the file that a message references
 
-<message> is the slot of a message's destination and a digest of its IDs. <object> is random, so the garbage
+<message> is the slot of a message's destination and a <digest> of its IDs. <object> is random, so the garbage
 list and the object store name no user.
 """
 
@@ -34,7 +34,7 @@ NAME_BYTES = 16
 """Of an object name, a store ID and a marker."""
 
 STORE, TOTAL = b"\x0f\x00", b"\x0f\x01"
-OBJECTS, GARBAGE, MESSAGES = b"\x0f\x02", b"\x0f\x03", b"\x0f\x04"
+OBJECTS, GARBAGE = b"\x0f\x02", b"\x0f\x03"
 GARBAGE_ENTRY_BYTES = 8 + NAME_BYTES
 
 
@@ -61,6 +61,15 @@ def message_digest(sender_id: str, message_id: str, user_id: str, group_id: str)
     destination = keys.group_key(group_id) if group_id else keys.user_key(user_id)
     digest = blake2b(destination + f"{sender_id}\0{message_id}".encode(), digest_size=16).digest()
     return keys.slot_of_row(destination).to_bytes(2, "big") + digest
+
+
+def link_key(message: bytes, object_name: bytes = b"") -> bytes:
+    """Returns the key of a link or, without `object_name`, the prefix of a message's links."""
+    return keys.OWNED[0] + message[:2] + bytes((keys.RowKind.MEDIA_LINK,)) + message[2:] + object_name
+
+
+def message_of_link(row_key: bytes) -> bytes:
+    return row_key[1:3] + row_key[4:-NAME_BYTES]
 
 
 def garbage_key(revision: int, object_name: bytes = b"") -> bytes:

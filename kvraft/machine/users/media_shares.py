@@ -12,12 +12,24 @@ from hashlib import blake2b
 from kvraft.api import media_uris
 from kvraft.api.limits import MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow
 from kvraft.machine import features
+from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users import conversations, groups, history_rows, media, media_rows
+from kvraft.machine.users import (
+    conversations,
+    groups,
+    history_rows,
+    keys,
+    letters,
+    media,
+    media_links,
+    media_rows,
+)
 from kvraft.machine.users.recipients import recipients
+from kvraft.machine.users.rows import find_user
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
@@ -55,19 +67,30 @@ def _was_member(state: StateReader, share: MediaShareRow, viewer_id: str) -> boo
 
 
 def refusal(space: UserSpace, message: Outgoing) -> Failed | None:
-    """Returns why the sender cannot attach the message's file, if there is a reason. Changes nothing."""
+    """Returns why the sender cannot attach the message's file, if there is a reason. Changes no row."""
     if message.media is None or space.level < features.MEDIA or not media_uris.is_ours(message.media.uri):
         return None
     named = media_uris.parse(message.media.uri)
-    row = None if named is None else readable(space.state, *named, message.sender_id)
+    row = None if named is None else readable(space.foreign, *named, message.sender_id)
     if row is None:
         return Failed(Reason.MEDIA_NOT_FOUND)
     space.looked_at += row.references
+    if space.shards is not None:
+        space.advance_to(reader_floor(space.foreign, message.sender_id))
     if message.media.size_bytes not in (0, row.size_bytes) or message.media.sha256 not in (b"", row.sha256):
         return Failed(Reason.MEDIA_REF_MISMATCH)
     if row.references >= MEDIA_REFERENCES_MAX:
         return Failed(Reason.TOO_MANY_MEDIA_REFERENCES)
     return None
+
+
+def reader_floor(state: StateReader, user_id: str) -> int:
+    """Returns the lowest revision for a share with a user whose cell is ahead of this one. A lower one would
+    look like that of an erased user with the same ID."""
+    since, found = state.get(media_rows.reader_key(user_id)), find_user(state, user_id)
+    if since is not None:
+        return int.from_bytes(since, "big")
+    return 0 if found is None else found[0].device_set_revision
 
 
 def attach(space: UserSpace, message: Outgoing) -> None:
@@ -78,22 +101,31 @@ def attach(space: UserSpace, message: Outgoing) -> None:
     if named is None:
         return
     file = media_rows.file_key(*named)
-    row = media_rows.find(space.state, file)
+    row = media_rows.find(space.foreign, file)
     assert row is not None, f"file {file.hex()} was attached without a check"
     digest = media_rows.message_digest(
         message.sender_id, message.message_id, message.user_id, message.group_id
     )
-    share = _share(space, message, row)
-    previous = space.get(file + digest)  # the message ID may be reused after the deduplication window
-    space.put(file + digest, share.SerializeToString(deterministic=True), previous)
-    if previous is None:
-        space.put(media_rows.MESSAGES + digest + row.object_name, file, None)
-        row.references += 1
-        media.put(space, file, row, row.expire_ms)
+    link = media_rows.link_key(digest, row.object_name)
+    space.put(link, file, space.get(link))  # the message ID may be reused after the deduplication window
+    share = Effect.MediaShare(
+        file=file, object_name=row.object_name, message=digest, row=_share(space, message, row)
+    )
+    _tell_owner(space, message.group_id or message.user_id, Effect(media_share=share))
+
+
+def _tell_owner(space: UserSpace, destination_id: str, effect: Effect) -> None:
+    is_share = effect.HasField("media_share")
+    owner_id = keys.owner_of_row((effect.media_share if is_share else effect.media_withdrawal).file)
+    if outbox.is_local(space, destination_id, owner_id):
+        (add_share if is_share else remove_share)(space, effect)
+    else:
+        outbox.post(space, destination_id, outbox.to(owner_id), effect)
 
 
 def _share(space: UserSpace, message: Outgoing, row: MediaRow) -> MediaShareRow:
-    addressed = recipients(space.state, message)
+    members = letters.split_members(space, message.group_id)[0] if message.group_id else None
+    addressed = recipients(space.state, message, members)
     assert not isinstance(addressed, Failed), "an accepted message has recipients"
     space.looked_at += 2 * len(addressed)
     blockers = [user_id for user_id, _, is_blocking in addressed if is_blocking]
@@ -101,31 +133,62 @@ def _share(space: UserSpace, message: Outgoing, row: MediaRow) -> MediaShareRow:
     if message.group_id:
         share.excluded.extend(_digest(row, user_id) for user_id in blockers)
     is_received = not message.group_id and not blockers
+    destination_id = message.group_id or message.user_id
     for user_id in (message.sender_id, message.user_id) if is_received else (message.sender_id,):
         share.readers.append(_digest(row, user_id))
-        if space.get(reader := media_rows.reader_key(user_id)) is None:
-            space.put(reader, space.revision.to_bytes(8, "big"), None)
+        if outbox.is_local(space, destination_id, user_id):
+            add_reader(space, user_id, space.revision)
+        else:
+            outbox.post(space, destination_id, outbox.to(user_id), Effect(media_reader=True))
     return share
 
 
+def add_reader(space: UserSpace, user_id: str, revision: int) -> None:
+    """Records since when a user is a reader, unless that is known or the user has been erased."""
+    reader = media_rows.reader_key(user_id)
+    if space.get(reader) is None and space.get(keys.user_key(user_id)) is not None:
+        space.put(reader, revision.to_bytes(8, "big"), None)
+
+
+def add_share(space: UserSpace, effect: Effect) -> None:
+    """Stores a share with its file, which another cell may have deleted in the meantime."""
+    share = effect.media_share
+    row = media_rows.find(space.state, share.file)
+    if row is None or row.object_name != share.object_name:
+        media_links.unlink(space, share.file, media_rows.link_key(share.message, share.object_name))
+        return
+    previous = space.get(share.file + share.message)
+    space.put(share.file + share.message, share.row.SerializeToString(deterministic=True), previous)
+    if previous is None:
+        row.references += 1
+        media.put(space, share.file, row, row.expire_ms)
+
+
 def withdraw(space: UserSpace, request: message_pb2.DeleteMessageRequest, revision: int) -> None:
-    """Withdraws the access that the message of this revision gave. A file goes with its last reference."""
+    """Withdraws the access that the message of this revision gave."""
     digest = media_rows.message_digest(
         request.sender_id, request.message_id, request.user_id, request.group_id
     )
-    for index_key, file in list(media_rows.prefixed(space.state, media_rows.MESSAGES + digest)):
-        row, share = media_rows.find(space.state, file), space.get(file + digest)
-        assert row is not None, f"the index of file {file.hex()} outlived it"
-        assert share is not None, f"a share of file {file.hex()} is missing"
-        if MediaShareRow.FromString(share).revision != revision:
-            continue  # of another message with the same ID
-        if row.references == 1:
-            media.remove(space, file, row)
-            continue
-        space.delete(index_key, file)
-        space.delete(file + digest, share)
-        row.references -= 1
-        media.put(space, file, row, row.due_ms)
+    for _, file in list(media_rows.prefixed(space.state, media_rows.link_key(digest))):
+        share = Effect.MediaShare(file=file, message=digest, row=MediaShareRow(revision=revision))
+        _tell_owner(space, request.group_id or request.user_id, Effect(media_withdrawal=share))
+
+
+def remove_share(space: UserSpace, effect: Effect) -> None:
+    """Deletes a share, if it exists. A file goes with its last reference."""
+    file, digest = effect.media_withdrawal.file, effect.media_withdrawal.message
+    row, share = media_rows.find(space.state, file), space.get(file + digest)
+    if row is None or share is None:
+        return
+    if MediaShareRow.FromString(share).revision != effect.media_withdrawal.row.revision:
+        return  # of another message with the same ID
+    if row.references == 1:
+        media.remove(space, file, row)
+        return
+    media_links.unlink(space, file, media_rows.link_key(digest, row.object_name))
+    space.delete(file + digest, share)
+    row.references -= 1
+    media.put(space, file, row, row.due_ms)
 
 
 def _digest(row: MediaRow, user_id: str) -> bytes:

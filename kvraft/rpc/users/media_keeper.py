@@ -20,12 +20,14 @@ import structlog
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
+from kvraft.internal.v1.media_row_pb2 import MediaStoreRow
 from kvraft.machine.results import UserDataResult
 from kvraft.machine.users import media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import SHARDS, MediaStore, StoreError
 from kvraft.node.serving import Serving
 from kvraft.rpc.failures import request_error_of
+from kvraft.rpc.rules import invalid
 
 POLL_S = 0.5
 FOLLOWER_POLLS = 10
@@ -53,6 +55,7 @@ class MediaKeeper:
         self.counts = Counter[str]()
         """For metrics: uploaded_bytes, downloaded_bytes, deleted_files, store_errors."""
         self._binding = asyncio.Lock()
+        self._copy = MediaStoreRow()
 
     async def write(self, kind: str, *, grows: bool = False, **fields: Any) -> tuple[int, Any]:
         """Proposes an internal media command. Returns its revision and response. Raises RequestError."""
@@ -71,39 +74,50 @@ class MediaKeeper:
             _log.error("media store failed", error=str(error))
             raise RequestError.of(Reason.MEDIA_STORE_UNAVAILABLE) from None
 
-    def is_in_use(self, object_name: bytes) -> bool:
-        """Returns whether an object belongs to a file or reservation, in this node's state."""
-        return self._node.state.get(media_rows.OBJECTS + object_name) is not None
+    async def is_in_use(self, user_id: str, media_id: str, object_name: bytes) -> bool:
+        """Returns whether an object still belongs to a file or reservation. Raises RequestError."""
+        file = media_rows.file_key(user_id, media_id)
+        row = await self._node.cells.read(lambda state: media_rows.find(state, file))
+        return row is not None and row.object_name == object_name
 
-    def readable_id(self) -> bytes:
+    async def _identity(self, *, refresh: bool = False) -> MediaStoreRow:
+        """Cell 0 records the store. Other cells keep a copy, so that they serve files while it is down."""
+        if not self._node.cells.cell_id:
+            return media_rows.store(self._node.state)
+        if refresh or not self._copy.store_id:
+            self._copy = await self._node.cells.read(media_rows.store)
+        return self._copy
+
+    async def readable_id(self) -> bytes:
         """Returns the ID under which this node looks for objects. Raises RequestError."""
         if not self.settings.location:
             raise self._misconfigured(_NOT_SET)
-        return media_rows.store(self._node.state).store_id
+        return (await self._identity()).store_id
 
     async def owned_id(self) -> bytes:
         """Returns the store ID if this cluster owns this node's store. Raises RequestError, StoreError."""
-        store_id = self.readable_id()
+        store_id = await self.readable_id()
         found = await self.store.marker(store_id)
         if found is None:
             raise self._misconfigured(_FOREIGN)
-        recorded = media_rows.store(self._node.state).marker
-        if not recorded or found != recorded.hex().encode():
-            raise self._misconfigured(_NOT_OWNED)
-        return store_id
+        for refresh in (False, True):
+            recorded = (await self._identity(refresh=refresh)).marker
+            if recorded and found == recorded.hex().encode():
+                return store_id
+        raise self._misconfigured(_NOT_OWNED)
 
     async def id_for_upload(self) -> bytes:
         """Like `owned_id`. The cluster's first upload records the store."""
         self._check_shared()
         await self._node.fresh()
         async with self._binding:
-            if not self.readable_id():
+            if not await self.readable_id():
                 await self._bind(b"")
         return await self.owned_id()
 
     async def missing(self) -> RequestError:
         """Returns the error for a stored file whose content this node cannot read. Raises StoreError."""
-        if await self.store.marker(self.readable_id()) is None:
+        if await self.store.marker(await self.readable_id()) is None:
             return self._misconfigured(_FOREIGN)
         self.counts["store_errors"] += 1
         return RequestError.of(Reason.MEDIA_LOST)
@@ -113,7 +127,12 @@ class MediaKeeper:
         self._check_shared()
         await self._node.fresh()
         async with self._binding:
-            return await self._bind(self.readable_id())
+            return await self._bind(await self.readable_id())
+
+    def check_lists_all(self) -> None:
+        """Raises RequestError unless this node's state lists every object of the cluster."""
+        if self._node.cells.is_sharded:
+            raise invalid("delete_unknown", "is not supported in a sharded cluster")
 
     async def delete_unknown(self) -> int:
         """Deletes the objects that the state does not list. Raises RequestError, StoreError."""
@@ -123,7 +142,8 @@ class MediaKeeper:
             if names := await self.store.names(store_id, shard):
                 await self._node.fresh()  # each listed upload was reserved before now
             for name in names:
-                if not self.is_in_use(name):
+                self.check_lists_all()
+                if self._node.state.get(media_rows.OBJECTS + name) is None:
                     await self.store.delete(store_id, name)
                     deleted += 1
                 await asyncio.sleep(0)
@@ -163,13 +183,14 @@ class MediaKeeper:
         revision, _ = await self.write(
             "bind_media_store", store_id=store_id, marker=marker, adopt=bool(known_id)
         )
-        await self._node.at_least(revision)
-        if self.readable_id() != store_id:  # another node was first
+        if not self._node.cells.cell_id:
+            await self._node.at_least(revision)
+        if (await self._identity(refresh=True)).store_id != store_id:  # another node was first
             await self.store.discard(store_id)
         return revision
 
     def _check_shared(self) -> None:
-        if self.settings.is_private and len(self._node.members.members) > 1:
+        if self.settings.is_private and (len(self._node.members.members) > 1 or self._node.cells.is_sharded):
             raise self._misconfigured(_NOT_SET)
 
     def _misconfigured(self, what: str) -> RequestError:

@@ -36,6 +36,7 @@ READ_BYTES = 1 << 20
 """Read from the store at once. It divides the size of a part."""
 DOWNLOADS_MAX, USER_DOWNLOADS_MAX, USER_UPLOADS_MAX = 256, 16, 4
 _DRAIN_GAP_S, _DRAIN_S = 0.1, 3.0
+_SHARE_DELAYS_S = (0, 0.05, 0.15, 0.3, 0.5)
 
 Read = media_pb2.GetMediaRequest | media_pb2.DownloadMediaRequest
 
@@ -118,15 +119,16 @@ class MediaServicer(UserService):
         """Yields a range. The end of a whole file is withheld unless its SHA-256 is correct."""
         offset, digest = request.offset, hashlib.sha256()
         is_whole = (offset, end) == (0, row.size_bytes)
+        store_id = await self.keeper.readable_id() if offset < end else b""
         while offset < end:
             length = min(end - offset, READ_BYTES - offset % READ_BYTES)
-            data = await self.keeper.store.read(self.keeper.readable_id(), row.object_name, offset, length)
+            data = await self.keeper.store.read(store_id, row.object_name, offset, length)
             offset += length
             if data is not None and is_whole:
                 await asyncio.to_thread(digest.update, data)
             if data is None or (is_whole and offset == end and digest.digest() != row.sha256):
                 await self._node.fresh()
-                if not self.keeper.is_in_use(row.object_name):
+                if not await self.keeper.is_in_use(request.user_id, request.media_id, row.object_name):
                     raise RequestError.of(Reason.MEDIA_NOT_FOUND)  # deleted during the download
                 raise await self.keeper.missing()
             yield data
@@ -165,6 +167,8 @@ class MediaServicer(UserService):
     async def AdoptMediaStore(
         self, request: media_pb2.AdoptMediaStoreRequest, _context: Context
     ) -> media_pb2.AdoptMediaStoreResponse:
+        if request.delete_unknown:
+            self.keeper.check_lists_all()
         with self.keeper.reporting():
             revision = await self.keeper.adopt()
         try:
@@ -175,11 +179,15 @@ class MediaServicer(UserService):
         return media_pb2.AdoptMediaStoreResponse(header=self._headers.at(revision), deleted_files=deleted)
 
     async def _find(self, request: Read) -> MediaRow:
-        state = await self._fresh(request.consistency, request.min_revision)
-        row = media_shares.readable(state, request.user_id, request.media_id, request.viewer_id)
-        if row is None:
-            raise RequestError.of(Reason.MEDIA_NOT_FOUND)
-        return row
+        """In a sharded cluster a message can arrive before its share has reached the file's cell."""
+        cells, ids = self._node.cells, (request.user_id, request.media_id, request.viewer_id)
+        is_early = cells.is_sharded and request.viewer_id not in ("", request.user_id)
+        for delay_s in _SHARE_DELAYS_S if is_early else (0,):
+            await asyncio.sleep(delay_s)
+            await self._fresh(request.consistency, request.min_revision)
+            if (row := await cells.read(lambda state: media_shares.readable(state, *ids))) is not None:
+                return row
+        raise RequestError.of(Reason.MEDIA_NOT_FOUND)
 
 
 def _visible(request: Read, row: MediaRow) -> media_pb2.Media:

@@ -156,8 +156,8 @@ class Upload:
 
     async def _put(self, part: int, data: memoryview) -> None:
         await self._renew()
-        if not self._keeper.is_in_use(self._name):  # deleted, erased or replaced
-            raise RequestError.of(Reason.MEDIA_UPLOAD_ABORTED)
+        if not await self._keeper.is_in_use(self._request.user_id, self._request.media_id, self._name):
+            raise RequestError.of(Reason.MEDIA_UPLOAD_ABORTED)  # deleted, erased or replaced
         # A thread cannot be cancelled, so `clean_up` waits for it.
         self._putting = asyncio.create_task(self._keeper.store.put(self._store_id, self._name, part, data))
         await asyncio.shield(self._putting)

@@ -20,6 +20,7 @@ from kvraft.machine.users import (
     keys,
     letters,
     lookups,
+    media_links,
     media_shares,
     membership_events,
     read_receipts,
@@ -30,7 +31,16 @@ SLOT_AT = {4: 1, 5: 5, 6: 1}
 """Where the slot begins in a key, by the spaces whose rows have an owner."""
 SEAM = {
     module.__name__
-    for module in (letters, edit_letters, events, lookups, media_shares, membership_events, read_receipts)
+    for module in (
+        letters,
+        edit_letters,
+        events,
+        lookups,
+        media_links,
+        media_shares,
+        membership_events,
+        read_receipts,
+    )
 }
 
 

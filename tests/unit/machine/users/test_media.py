@@ -275,10 +275,11 @@ def test_the_check_notices_every_missing_row() -> None:
     store.upload(lifetime_ms=DAY_MS)
     store.send(media=REF)
     owned = media_rows.usage_key("ada")[:-1]
+    (link,) = (key for key, row in store.rows().items() if row.startswith(owned))
     for key, row in store.rows().items():
         if (
             key not in before
-            and key.startswith((b"\x0f", timers.ALL[0], owned))
+            and key.startswith((b"\x0f", timers.ALL[0], owned, link))
             and key != media_rows.reader_key("ada")
         ):
             store.state.delete(key, row)
