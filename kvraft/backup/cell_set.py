@@ -58,7 +58,7 @@ class CellSet:
             digests = {int(each["cell_id"]): int(each["state_digest"], 16) for each in document["cells"]}
             if document["format"] == _FORMAT and 0 in digests:
                 return cls(directory, int(document["hold_id"], 16), digests)
-        except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        except (text_files.TextFileError, ValueError, KeyError, TypeError, OverflowError, RecursionError):
             pass
         raise BackupError(f"{MANIFEST} is damaged or has an unsupported version")
 

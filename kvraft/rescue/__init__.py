@@ -6,6 +6,7 @@ Modules:
     new_cluster  creates a single-node cluster from a surviving node
     numbering    the first revision of a restored or recovered cluster
     restoring    creates a cluster from a backup
+    cells        restores one cell of a sharded cluster
     terminal     the output of `kvraft inspect`, `recover` and `restore`
     commands     their arguments and help
 """

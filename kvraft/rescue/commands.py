@@ -16,7 +16,7 @@ CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
 def _config_flags_of_restore(command: CommandT) -> CommandT:
-    return config_flags(command, ("node_id", "cluster_name", "data_dir"))
+    return config_flags(command, ("node_id", "cluster_name", "cell", "data_dir"))
 
 
 _data_directory = click.Path(exists=True, file_okay=False, path_type=Path)
@@ -83,7 +83,7 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
 
 
 @click.command()
-@click.argument("backup", type=click.Path(exists=True, dir_okay=False, path_type=Path), metavar="FILE")
+@click.argument("backup", type=click.Path(exists=True, path_type=Path), metavar="FILE")
 @click.option(
     "--encryption-key",
     "key_file",
@@ -93,7 +93,8 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
 @click.option(
     "--erasures",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Latest output of `kvctl audit export`. Users erased after the backup are erased again.",
+    multiple=True,
+    help="Latest output of `kvctl audit export`. Users erased after the backup are erased again. Repeatable.",
 )
 @click.option(
     "--accept-resurrection",
@@ -105,7 +106,7 @@ def restore(
     *,
     backup: Path,
     key_file: Path | None,
-    erasures: Path | None,
+    erasures: tuple[Path, ...],
     accept_resurrection: bool,
     file: Path | None,
     initial_members: tuple[str, ...],
@@ -118,11 +119,14 @@ def restore(
     node's configuration and an empty data directory. Then start that node, and start the other initial
     members with empty data directories; they receive the data by replication.
 
+    For a sharded cluster, FILE is the backup directory. Run this command once for each cell; the node's
+    `cell` setting selects the file.
+
     \b
     kvraft restore monday.kvraft --config /etc/kvraft/kvraft.toml --node-id 1 --erasures erasures.jsonl
     """
     check_python()
-    if erasures is None and not accept_resurrection:
+    if not erasures and not accept_resurrection:
         refuse(
             "the backup may contain users who were erased later: pass --erasures to erase them again, or "
             "--accept-resurrection to restore them"

@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvraft.api.limits import NUMBER_MAX
+from kvraft.backup.parts import BackupCell
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
@@ -24,6 +25,7 @@ from kvraft.node import levels
 from kvraft.node.initial_members import new_incarnation
 from kvraft.raft.configuration import Configuration, Member, NodeId
 from kvraft.raft.types import EntryKind, HardState, SnapshotMetadata, Standing, Term
+from kvraft.rescue import cells
 from kvraft.rescue.inspection import entries_after
 from kvraft.rescue.numbering import first_revision
 from kvraft.storage.chunks import chunks
@@ -87,13 +89,21 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
 
 
 def begin_cluster(
-    target: Path, generation: int, identity: Identity, term: Term, commands: Iterable[bytes] = ()
+    target: Path,
+    generation: int,
+    identity: Identity,
+    term: Term,
+    commands: Iterable[bytes] = (),
+    *,
+    cell: BackupCell | None = None,
 ) -> int:
     """Makes a state that was copied into `target` the first one of another cluster, and the log that goes on
-    from it, durable; `commands` are applied first. Returns the revision. Raises DataDirectoryError,
-    StorageError."""
+    from it, durable; `commands` are applied first. `cell` is set for a restored cell. Returns the revision.
+    Raises DataDirectoryError, StorageError."""
     with contextlib.closing(open_received(target / "state", generation)) as state:
         now_us = time.time_ns() // 1_000
+        if cell is not None:
+            cells.disconnect(state, cell.hold_id)
         begin_anew(state, first_revision(read_revision(state), now_us), now_us // 1_000)
         applied = state.applied
         machine = Machine(state)

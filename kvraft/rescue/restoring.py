@@ -15,7 +15,7 @@ import contextlib
 import hashlib
 import secrets
 import shutil
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -25,6 +25,7 @@ from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, read_parts, verify
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine.cells import shards
 from kvraft.machine.users import auth, keys
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.rows import users_after
@@ -32,6 +33,7 @@ from kvraft.node import levels
 from kvraft.node.initial_members import first_members, new_incarnation
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, SnapshotMetadata, Term
+from kvraft.rescue import cells
 from kvraft.rescue.new_cluster import begin_cluster
 from kvraft.storage.data_directory import FORMAT_VERSION, MIGRATED_FORMATS, DataDirectory
 from kvraft.storage.errors import DataDirectoryError, StorageError
@@ -55,13 +57,12 @@ class Restored:
     ended_tokens: int
 
 
-def restore(file: Path, config: ServerConfig, *, key: bytes | None, erasures: Path | None) -> Restored:
+def restore(path: Path, config: ServerConfig, *, key: bytes | None, erasures: Sequence[Path]) -> Restored:
     """Makes the first node of a new cluster, in a data directory that is empty. Raises BackupError and
     DataDirectoryError, both without having changed anything, StorageError, OSError."""
-    with file.open("rb") as opened:
-        backup = verify(opened, key)
+    file, backup = cells.find_backup(path, config.cell, key)
     _check(backup)
-    erased = erased_after(erasures, backup) if erasures is not None else set()
+    erased = {user for each in erasures for user in erased_after(each, backup)}
     with contextlib.closing(DataDirectory.open(config.data_dir)) as directory:
         if directory.is_initialised:
             raise DataDirectoryError(f"{config.data_dir} already holds a node: use an empty directory")
@@ -69,10 +70,12 @@ def restore(file: Path, config: ServerConfig, *, key: bytes | None, erasures: Pa
         try:
             generation = _receive(file, key, backup, target / "state")
             with contextlib.closing(open_received(target / "state", generation)) as state:
-                erasures_again, revocations = list(_erasures(state, erased)), list(_revocations(state))
+                erasures_again = list(_erasures(shards.served(state), erased))
+                revocations = [] if config.cell else list(_revocations(state))
             identity = _identity(config)
+            commands = [*erasures_again, *revocations]
             revision = begin_cluster(
-                target, generation, identity, Term(backup.term), [*erasures_again, *revocations]
+                target, generation, identity, Term(backup.term), commands, cell=backup.cell
             )
         except BaseException:
             directory.abandon_exchange()

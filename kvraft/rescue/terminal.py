@@ -162,7 +162,7 @@ def recover(path: Path, words: str | None) -> int:
     return exit_codes.OK
 
 
-def restore(file: Path, config: ServerConfig, *, key_file: Path | None, erasures: Path | None) -> int:
+def restore(file: Path, config: ServerConfig, *, key_file: Path | None, erasures: Sequence[Path]) -> int:
     """Makes the data directory of the first node of a new cluster. Returns the exit code."""
     if not config.initial_members:
         return _refused("a restore requires initial_members", exit_codes.USAGE)
@@ -193,6 +193,12 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
         text += f"""
 2. Start the other members ({", ".join(others)}) with empty data directories and the same
    initial_members. They receive a snapshot and then become voters."""
+    if backup.cell is not None:
+        text += f"""
+
+This is cell {backup.cell.cell_id} of the cells {", ".join(map(str, backup.cell.cell_ids))}. Restore each of \
+them from this backup and start it. Then record the
+addresses of each cell other than 0 with `kvctl cell add CELL PEER_ADDRESS...`."""
     if restored.ended_tokens:
         text += f"""
 
@@ -217,6 +223,9 @@ Acknowledged changes that reached only the other nodes will be lost: writes, mes
 erasures, so erased users may reappear. Unacknowledged writes may take effect. All sessions and leases end,
 and their attached keys are deleted. Acknowledged messages may be redelivered. If a majority of the nodes can
 still be started, start them instead: no data is lost that way.
+
+In a sharded cluster, lost changes can also stop delivery between this cell and the others. Prefer to restore
+all cells from a backup (docs/operating/sharding.md).
 """
 
 

@@ -7,6 +7,9 @@ import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing
 
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine.cells import commands, directory, shards
 from kvraft.machine.keys import KV
 from kvraft.machine.machine import read_memory
 from kvraft.node.serving import Serving
@@ -15,7 +18,7 @@ from kvraft.rpc.sending import send
 from kvraft.storage.chunks import chunks
 from kvraft.storage.data_directory import FORMAT_VERSION
 from kvraft.storage.interfaces import Identity, StateView
-from kvraft.v1 import backup_pb2
+from kvraft.v1 import backup_pb2, cell_pb2
 from kvraft.version import __version__
 
 
@@ -59,7 +62,25 @@ def _manifest(node: Serving, identity: Identity, view: StateView) -> backup_pb2.
         index=applied.index,
         term=applied.term,
         state_bytes=node.status().state_bytes,
+        cell=_cell(view, clock_ms),
     )
     manifest.clock.FromMilliseconds(clock_ms)
     manifest.create_time.FromMilliseconds(time.time_ns() // 1_000_000)
     return manifest
+
+
+def _cell(view: StateView, clock_ms: int) -> backup_pb2.BackupCell | None:
+    """Raises RequestError for a cell that is not held: its backup would match no other cell's."""
+    cell = shards.cell(view)
+    if cell is None:
+        return None
+    hold_id = commands.hold_id_at(view, clock_ms)
+    if not hold_id:
+        raise RequestError.of(
+            Reason.CELL_CHANGE_REFUSED,
+            f"this is only cell {cell.cell_id} of a sharded cluster; back up all cells with a current "
+            "`kvctl backup create`",
+        )
+    cells = directory.read(view).cells
+    cell_ids = [each.cell_id for each in cells if each.state != cell_pb2.CELL_STATE_REMOVED]
+    return backup_pb2.BackupCell(cell_id=cell.cell_id, hold_id=hold_id, cell_ids=cell_ids)

@@ -7,6 +7,8 @@ comes first. The leader comes last, as it has most to do.
 
 Nodes may share the directory, or have one each. So every one of them deletes what is old in its own, and
 keeps the list of erased users there. All times are the cluster's: the clock of a node may be wrong.
+
+A sharded cluster makes none: backups of its cells at different times could not be restored together.
 """
 
 from __future__ import annotations
@@ -35,6 +37,7 @@ from kvraft.backup.shelf import Shelf
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases
+from kvraft.machine.cells import shards
 from kvraft.machine.machine import read_revision
 from kvraft.machine.users import audit
 from kvraft.node.serving import Serving
@@ -68,6 +71,7 @@ class BackupSettings:
     empty: nothing is."""
     scratch: Path
     """Where a backup is loaded once a week to see that it can be, if there is room."""
+    cell: int = 0
 
     @classmethod
     def of(cls, config: ServerConfig) -> BackupSettings:
@@ -80,6 +84,7 @@ class BackupSettings:
             key_file=config.backup_key_file,
             command=config.backup_command,
             scratch=config.data_dir / "rehearsal",
+            cell=config.cell,
         )
 
 
@@ -95,7 +100,9 @@ class ScheduledBackups:
         self._identity = identity
         self._settings = settings
         self.interval = settings.interval
-        self._shelf = Shelf(settings.directory, identity.cluster_name)
+        suffix = f".cell{settings.cell}" if settings.cell else ""  # the cells of a cluster share its name
+        self._shelf = Shelf(settings.directory, identity.cluster_name + suffix)
+        self._has_warned = False
         interval_s = settings.interval.total_seconds()
         self._look_s, self._work_ttl_s = min(LOOK_S, interval_s / 10), min(WORK_TTL_S, interval_s)
         self._looked_away = 0
@@ -142,6 +149,11 @@ class ScheduledBackups:
 
     async def _back_up(self) -> None:
         """Makes a backup if one is due and no other node does."""
+        if self._settings.cell or shards.cell(self._node.state) is not None:
+            if not self._has_warned:
+                self._has_warned = True
+                logger.error("a sharded cluster makes no scheduled backups: schedule `kvctl backup create`")
+            return
         if self._is_new_enough:
             return
         if self._node.leads and len(self._node.members.voters) > 1 and self._looked_away < LEADER_LOOKS:

@@ -14,6 +14,7 @@ from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
 from kvraft.machine.users import sessions
 from kvraft.machine.users.space import SessionEnd, UserSpace
+from kvraft.storage.interfaces import StateReader
 
 SESSIONS_AT_ONCE_MAX = 1_000
 _HOLD = struct.Struct(">QQ")
@@ -88,11 +89,15 @@ def _end_sessions(space: UserSpace, command: EndSessionsCommand) -> None:
             sessions.end(space, *device, SessionEnd.EXPIRED)
 
 
-def _hold_id(space: UserSpace) -> int:
+def hold_id_at(state: StateReader, clock_ms: int) -> int:
     """Returns the ID of the pause that is in effect, or 0."""
-    row = space.get(shards.HOLD)
+    row = state.get(shards.HOLD)
     hold_id, until_ms = (0, 0) if row is None else _HOLD.unpack(row)
-    return hold_id if space.clock_ms < until_ms else 0
+    return hold_id if clock_ms < until_ms else 0
+
+
+def _hold_id(space: UserSpace) -> int:
+    return hold_id_at(space.state, space.clock_ms)
 
 
 def _hold(space: UserSpace, command: HoldCommand) -> Failed | None:

@@ -29,7 +29,7 @@ IDENTITY = Identity(
 class Story:
     """A node with a directory for backups."""
 
-    def __init__(self, tmp_path: Path, command: str = "", keep: Retention = LAST) -> None:
+    def __init__(self, tmp_path: Path, command: str = "", keep: Retention = LAST, cell: int = 0) -> None:
         self.folder, self.scratch = tmp_path / "backups", tmp_path / "rehearsal"
         self.folder.mkdir()
         self.node = FakeNode()
@@ -41,6 +41,7 @@ class Story:
             key_file=None,
             command=command,
             scratch=self.scratch,
+            cell=cell,
         )
         self.backups = ScheduledBackups(self.node, IDENTITY, settings, fits_copy=lambda: True)
         self.erased: list[int] = []
@@ -79,6 +80,31 @@ def test_the_one_just_made_stays_whatever_a_clock_has_left(tmp_path: Path) -> No
         await at.backups.look()
         assert at.files == ["chat-20261220T000000Z.kvraft", "chat-20300101T000000Z.kvraft"]
         assert (at.backups.done, at.backups.failures) == (NOW, 0)
+
+    asyncio.run(story())
+
+
+def test_cell_0_of_a_sharded_cluster_makes_none_but_keeps_the_erasure_list(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        await at.write(command_pb2.Command(cell={"join": {"secret": b"secret"}}))
+        await at.erase("eve")
+        await at.backups.look()
+        assert (at.files, at.backups.done) == (["chat-erasures.jsonl"], None)
+
+    asyncio.run(story())
+
+
+def test_another_cell_makes_none_and_leaves_the_files_of_cell_0_alone(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path, cell=2)
+        others = [f"chat-202612{day}T000000Z.kvraft" for day in (17, 18, 19)]
+        for name in others:
+            (at.folder / name).touch()
+        await at.made_elsewhere()
+        await at.erase("eve")
+        await at.backups.look()
+        assert at.files == [*others, "chat.cell2-erasures.jsonl"]
 
     asyncio.run(story())
 

@@ -1,0 +1,53 @@
+"""The restore of one cell of a sharded cluster.
+
+The cells of one backup derive the same new secret. They therefore refuse the cells of the original cluster,
+and of any other backup, whose outboxes do not match theirs. The map loses its addresses, so that a restored
+cluster contacts no node until `kvctl cell add` names it.
+"""
+
+from __future__ import annotations
+
+import hmac
+from pathlib import Path
+
+from kvraft.backup.cell_set import CellSet
+from kvraft.backup.errors import BackupError
+from kvraft.backup.parts import Backup, verify
+from kvraft.machine.cells import directory, shards
+from kvraft.machine.users import keys
+from kvraft.storage.interfaces import StateTransaction
+
+
+def find_backup(path: Path, cell_id: int, key: bytes | None) -> tuple[Path, Backup]:
+    """Returns the verified file that a cell is restored from. Raises BackupError, OSError."""
+    cell_set = CellSet.read(path) if path.is_dir() else None
+    file = path if cell_set is None else cell_set.file(cell_id)
+    with file.open("rb") as opened:
+        backup = verify(opened, key)
+    if cell_set is not None:
+        cell_set.check(cell_id, backup)
+    elif backup.cell is not None:
+        raise BackupError(
+            f"the file holds only cell {backup.cell.cell_id} of a sharded cluster: restore every cell from "
+            "the directory that `kvctl backup create` wrote"
+        )
+    elif cell_id:
+        raise BackupError(f"the backup is of an unsharded cluster, which is cell 0, but `cell` is {cell_id}")
+    return file, backup
+
+
+def disconnect(state: StateTransaction, hold_id: int) -> None:
+    """Separates a restored cell from its original cluster, and ends the hold of its backup."""
+    cell, shard_map = shards.cell(state), directory.read(state)
+    assert cell is not None
+    cell.secret = hmac.digest(cell.secret, hold_id.to_bytes(8), "sha256")
+    for each in shard_map.cells:
+        del each.members[:]
+    for row_key, message in ((shards.CELL, cell), (shards.MAP, shard_map)):
+        if (previous := state.get(row_key)) is not None:
+            state.put(row_key, message.SerializeToString(deterministic=True), previous)
+    if (hold := state.get(shards.HOLD)) is not None:
+        state.delete(shards.HOLD, hold)
+    # Only cell 0 applies the commands that revoke tokens, and it cannot reach this cell yet.
+    for row_key, row in list(state.scan(*keys.TOKENS)) if cell.cell_id else ():
+        state.delete(row_key, row)

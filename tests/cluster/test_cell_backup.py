@@ -1,0 +1,156 @@
+"""The backup and restore of a secured, sharded cluster while groups chat across its cells."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from kvraft.client import Client, FailedPrecondition, NotFound, Unauthenticated
+from kvraft.rescue.commands import restore
+from tests.cluster.cell_admin import kvctl
+from tests.cluster.cells import Cells
+from tests.cluster.harness import Cluster, eventually, run, tls_flags
+
+pytestmark = pytest.mark.slow
+
+
+async def back_up(cells: Cells, *words: str | Path) -> None:
+    """In a process of its own, because the command handles signals."""
+    await run(
+        "kvctl",
+        f"--endpoints={cells.endpoints}",
+        *tls_flags(cells[0].auth.admin_tls),
+        "backup",
+        "create",
+        *words,
+    )
+
+
+def restore_cell(saved: Path, cell_id: int, cluster: Cluster, *flags: str) -> Result:
+    (member,) = cluster.members.values()
+    node = [
+        f"--cell={cell_id}",
+        "--node-id=1",
+        "--cluster-name=test",
+        f"--data-dir={cluster.data_directory(1)}",
+    ]
+    first = f"--initial-member=1={member.client_address},{member.peer_address}"
+    return CliRunner().invoke(restore, [str(saved), *node, first, *flags], catch_exceptions=False)
+
+
+async def texts_by_group(client: Client, user_id: str) -> dict[str, list[int]]:
+    found: dict[str, list[int]] = {}
+    async for received in client.messages.receive(user_id, "phone", until_empty=True):
+        found.setdefault(received.message.group_id, []).append(int(received.text))
+        received.ack_soon()
+    return found
+
+
+async def chat(client: Client, group_id: str, acknowledged: dict[str, int]) -> None:
+    for number in itertools.count(1):
+        await client.messages.send("bot", group=group_id, text=str(number))
+        acknowledged[group_id] = number
+
+
+async def back_up_while_chatting(cells: Cells, groups: Sequence[str], *words: str | Path) -> dict[str, int]:
+    """Returns how many messages of each group were acknowledged before the backup."""
+    acknowledged = dict.fromkeys(groups, 0)
+
+    async def has_traffic() -> bool:
+        return min(acknowledged.values()) >= 20
+
+    async with cells.client() as client, asyncio.TaskGroup() as tasks:
+        chats = [tasks.create_task(chat(client, group_id, acknowledged)) for group_id in groups]
+        await eventually(has_traffic, "every group has messages")
+        before = dict(acknowledged)
+        await back_up(cells, *words)
+        for each in chats:
+            each.cancel()
+    return before
+
+
+async def assert_mixtures_are_refused(cells: Cells, saved: Path, new: Cluster, encryption: str) -> None:
+    other = saved.with_name("tuesday")
+    await back_up(cells, other, encryption)
+    shutil.copy(saved / "cell-1.kvraft", other)
+    assert "belongs to another backup" in await kvctl(
+        cells, "backup", "verify", other, encryption, exit_code=1
+    )
+    for path, problem in (
+        (other, "belongs to another backup"),
+        (saved / "cell-1.kvraft", "holds only cell 1"),
+    ):
+        assert problem in restore_cell(path, 1, new, encryption, "--accept-resurrection").stderr
+        assert not new.data_directory(1).exists()
+    async with cells.admin() as admin:
+        with pytest.raises(FailedPrecondition, match="kvctl backup create"):
+            await anext(aiter(admin.cluster.backup()))
+
+
+def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(tmp_path: Path) -> None:
+    saved, key, erasures = tmp_path / "monday", tmp_path / "key", tmp_path / "erasures.jsonl"
+    key.write_bytes(bytes(range(32)))
+    encryption = f"--encryption-key={key}"
+
+    async def story() -> None:
+        old = Cells(tmp_path / "old", cells=3, auth=True)
+        new = Cells(tmp_path / "new", cells=3, joined=False)
+        async with old, old.client() as client, old.admin() as admin:
+            await old.spread()
+            members = [await old.user_in(cell_id, "member") for cell_id in range(3)]
+            groups = [await old.user_in(cell_id, "group") for cell_id in range(3)]
+            eve = await old.user_in(1, "eve")
+            for user_id in (*members, "bot", eve):
+                await client.sessions.register_device(user_id, "phone")
+            for group_id in groups:
+                await client.groups.create(group_id, "bot", member_ids=[*members, eve])
+            before = await back_up_while_chatting(old, groups, saved, encryption)
+            assert (await kvctl(old, "backup", "verify", saved, encryption)).count("\n") == 3
+            await assert_mixtures_are_refused(old, saved, new[1], encryption)
+            # The cell that records the erasure is not the one whose file holds the user.
+            await old.move(eve, 2)
+            await admin.admin.erase_user(eve)
+            erasures.write_text(await kvctl(old, "audit", "export"))
+            old_token = old[0].service_token
+
+            # The old cluster keeps running, as during a drill.
+            for cell_id, cluster in new.clusters.items():
+                cluster.certificates, cluster.auth = old[0].certificates, old[0].auth
+                result = restore_cell(saved, cell_id, cluster, encryption, f"--erasures={erasures}")
+                assert f"Users erased again: {int(cell_id == 1)}" in result.stdout, result.output
+            async with new:
+                await verify(new, old, old_token)
+                async with new.client() as restored:
+                    for group_id in groups:
+                        await restored.messages.send("bot", group=group_id, text="0")
+                    await new.settled()
+                    inboxes = [await texts_by_group(restored, user_id) for user_id in members]
+                    assert inboxes[0] == inboxes[1] == inboxes[2]
+                    for group_id in groups:
+                        texts = inboxes[0][group_id]
+                        assert texts == [*range(1, len(texts)), 0]
+                        assert len(texts) > before[group_id]
+                        assert eve not in [
+                            each.user_id for each in (await restored.groups.members(group_id)).members
+                        ]
+                    with pytest.raises(NotFound):
+                        await restored.messages.send("bot", to=eve, text="0")
+                assert (await kvctl(new, "check")).count("no violations") == 3
+
+    async def verify(new: Cells, old: Cells, old_token: str) -> None:
+        async with new.client(1, token=old_token) as stale:
+            with pytest.raises(Unauthenticated):
+                await stale.auth.who_am_i()
+        refused = await kvctl(new, "cell", "add", "1", *old.peer_addresses(1), exit_code=1)
+        assert "another cluster" in refused
+        for cell_id in (1, 2):
+            await kvctl(new, "cell", "add", str(cell_id), *new.peer_addresses(cell_id))
+        await new.settled()
+
+    asyncio.run(story())
