@@ -13,10 +13,10 @@ replicas: 3
 invitations: {}
 #  4: kvraft1-...
 
-# Number of cells (docs/operating/sharding.md). `replicas`, `invitations` and `restore` apply to cell 0; each further cell
+# Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell
 # is a StatefulSet of `founders` pods. Drain and remove a cell with kvctl before you lower this.
 cells: 1
-# Overrides for one cell other than 0: founders, replicas, invitations, config, storage, resources, restore, affinity,
+# Overrides for one cell other than 0: founders, replicas, invitations, config, storage, resources, affinity,
 # nodeSelector and tolerations.
 perCell: {}
 #  1: {replicas: 4, invitations: {4: kvraft1-...}}
@@ -59,6 +59,11 @@ backups:
   claimName: ""
   # A Secret whose `key` entry encrypts them.
   keySecret: ""
+  # With more than one cell, a CronJob makes the backups. Its schedule (default "15 3 * * *"), the number of backups that it
+  # keeps (default 7), and with RBAC a Secret whose `token` entry has the permission read:all-data:
+  # schedule: "15 3 * * *"
+  # keep: 7
+  # tokenSecret: ""
 
 # The store for media files (docs/operating/media-store.md). Without one, a cluster of several nodes refuses uploads.
 media:
@@ -70,9 +75,10 @@ media:
   claimName: ""
 
 restore:
-  # A file on the backup volume. While set, no node runs and a Job restores it into a new volume for pod 1.
+  # A file on the backup volume, or the directory of a sharded backup.
+  # While set, no node runs and a Job restores it into a new volume for pod 1.
   file: ""
-  # The erasure list on the backup volume. Defaults to RELEASE-erasures.jsonl.
+  # The erasure list on the backup volume. Defaults to RELEASE-erasures.jsonl, or the lists of all cells.
   erasures: ""
   # Restore without an erasure list: users erased after the backup reappear.
   acceptResurrection: false

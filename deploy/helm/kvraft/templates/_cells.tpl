@@ -19,15 +19,20 @@ cell's values as `.Values`.
 {{- $_ := set $values "founders" (min $values.founders $values.replicas) }}
 {{- $_ := set $values "replicas" ($own.founders | default $values.founders) }}
 {{- $_ := set $values "invitations" dict }}
-{{- $_ := set $values "restore" (dict "acceptResurrection" ($values.restore).acceptResurrection) }}
 {{- $values = mergeOverwrite $values (deepCopy $own) }}
-{{- if ne (empty $values.restore.file) (empty ($root.Values.restore).file) }}
-{{- fail (printf "all cells are restored together: set both restore.file and perCell.%d.restore.file" $cell) }}
-{{- end }}
 ---
 {{ end }}
 {{- include $template (dict "Values" $values "Release" $root.Release "Chart" $root.Chart "cell" $cell) }}
 {{- end }}
+{{- end }}
+
+{{/* Not empty if there is more than one cell. */}}
+{{- define "kvraft.isSharded" -}}
+{{ if gt (int (.Values.cells | default 1)) 1 }}true{{ end }}
+{{- end }}
+
+{{- define "kvraft.hasBackupJob" -}}
+{{ if .Values.backups.claimName }}{{ include "kvraft.isSharded" . }}{{ end }}
 {{- end }}
 
 {{/* Prefix of the values that apply to this cell only. */}}

@@ -36,8 +36,7 @@ volumeMounts:
   - {name: peers, mountPath: /etc/kvraft/peers, readOnly: true}
   {{- end }}
   {{- if .Values.backups.claimName }}
-  {{- /* Each cell prunes its own backups, so each has its own directory. */}}
-  - {name: backups, mountPath: /backups{{ if .cell }}, subPath: cell{{ .cell }}{{ end }}}
+  - {name: backups, mountPath: /backups}
   {{- end }}
   {{- if (.Values.media).claimName }}
   - {name: media, mountPath: /media}

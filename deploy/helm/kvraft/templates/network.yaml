@@ -16,7 +16,7 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "kvraft.selector" . | nindent 14 }}
-        {{- if gt (int (.Values.cells | default 1)) 1 }}
+        {{- if include "kvraft.isSharded" . }}
         - podSelector:
             matchLabels: {app.kubernetes.io/instance: {{ .Release.Name | quote }}}
             matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [kvraft, kvraft-cell]}]
@@ -26,6 +26,10 @@ spec:
         {{- if .Values.gateway.replicas }}
         - podSelector:
             matchLabels: {kvraft/gateway: {{ .Release.Name }}}
+        {{- end }}
+        {{- if include "kvraft.hasBackupJob" . }}
+        - podSelector:
+            matchLabels: {kvraft/backup: {{ .Release.Name | quote }}}
         {{- end }}
         {{- toYaml (.Values.networkPolicy.clients | default (list (dict "podSelector" dict))) | nindent 8 }}
     - ports: [{port: ops}]
