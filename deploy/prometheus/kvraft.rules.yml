@@ -1,5 +1,5 @@
 # Prometheus alerts. Runbooks are in docs/operating/monitoring.md, tests in kvraft.test.yml.
-# Expressions group by `job`: use one scrape job per cluster.
+# Expressions group by `job`: use one scrape job per cluster, or per cell if it is sharded.
 groups:
   - name: kvraft
     rules:
@@ -142,3 +142,36 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: nodes have run different versions for over a day."
           runbook: docs/operating/monitoring.md#kvraftversionsmixed
+
+      - alert: KvraftShardFrozen
+        expr: min by (job) (kvraft_cell_move_phase_seconds{phase="frozen"}) > 10
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: a move has paused its shards for {{ $value | humanizeDuration }}."
+          runbook: docs/operating/monitoring.md#kvraftshardfrozen
+
+      - alert: KvraftMoveStalled
+        expr: max by (job) (kvraft_cell_move_phase_seconds) > 1800 or max by (job) (kvraft_cell_move_retries) >= 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a shard move makes no progress."
+          runbook: docs/operating/monitoring.md#kvraftmovestalled
+
+      - alert: KvraftOutboxStalled
+        expr: min by (job) (kvraft_cell_outbox_oldest_seconds) > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: a cross-shard effect has waited for {{ $value | humanizeDuration }}."
+          runbook: docs/operating/monitoring.md#kvraftoutboxstalled
+
+      - alert: KvraftShardMapStale
+        expr: |
+          max by (job, cluster_name) (kvraft_cell_map_version)
+          < on (cluster_name) group_left () max by (cluster_name) (kvraft_cell_map_version offset 2m)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the cell receives no updates from cell 0."
+          runbook: docs/operating/monitoring.md#kvraftshardmapstale

@@ -260,3 +260,70 @@ tests:
             exp_annotations:
               summary: "a: the certificate for peers expires in 10m 0s."
               runbook: docs/operating/monitoring.md#kvraftcertificateends
+
+  - name: a move that freezes and cannot commit
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_cell_move_phase_seconds{job="chat-cell1", instance="a", phase="frozen"}', values: 0 0+60x50}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: KvraftShardFrozen}
+      - eval_time: 2m
+        alertname: KvraftShardFrozen
+        exp_alerts:
+          - exp_labels: {severity: critical, job: chat-cell1}
+            exp_annotations:
+              summary: "chat-cell1: a move has paused its shards for 1m 0s."
+              runbook: docs/operating/monitoring.md#kvraftshardfrozen
+      - {eval_time: 30m, alertname: KvraftMoveStalled}
+      - eval_time: 40m
+        alertname: KvraftMoveStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat-cell1}
+            exp_annotations:
+              summary: "chat-cell1: a shard move makes no progress."
+              runbook: docs/operating/monitoring.md#kvraftmovestalled
+
+  - name: a move that is restarted again and again
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_cell_move_retries{job="chat-cell1", instance="a"}', values: 0+2x20}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: KvraftMoveStalled}
+      - eval_time: 11m
+        alertname: KvraftMoveStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat-cell1}
+            exp_annotations:
+              summary: "chat-cell1: a shard move makes no progress."
+              runbook: docs/operating/monitoring.md#kvraftmovestalled
+
+  - name: a pause for a backup, then an unreachable cell
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_cell_outbox_oldest_seconds{job="chat-cell1", instance="a"}', values: 0 61 0 0+60x10}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: KvraftOutboxStalled}
+      - eval_time: 8m
+        alertname: KvraftOutboxStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: chat-cell1}
+            exp_annotations:
+              summary: "chat-cell1: a cross-shard effect has waited for 5m 0s."
+              runbook: docs/operating/monitoring.md#kvraftoutboxstalled
+
+  - name: one cell follows a changing map with a lag, and another stops
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_cell_map_version{job="chat", instance="a", cluster_name="chat"}', values: 10+10x30}
+      - {series: 'kvraft_cell_map_version{job="chat-cell1", instance="b", cluster_name="chat"}', values: 9+10x30}
+      - {series: 'kvraft_cell_map_version{job="chat-cell2", instance="c", cluster_name="chat"}', values: 10x30}
+      - {series: 'kvraft_cell_map_version{job="other", instance="d", cluster_name="other"}', values: 3x30}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KvraftShardMapStale}
+      - eval_time: 20m
+        alertname: KvraftShardMapStale
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat-cell2, cluster_name: chat}
+            exp_annotations:
+              summary: "chat-cell2: the cell receives no updates from cell 0."
+              runbook: docs/operating/monitoring.md#kvraftshardmapstale

@@ -623,6 +623,42 @@ spec:
       for: 1d
       labels:
         severity: warning
+    - alert: KvraftShardFrozen
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftshardfrozen
+        summary: '{{ $labels.job }}: a move has paused its shards for {{ $value | humanizeDuration
+          }}.'
+      expr: min by (job) (kvraft_cell_move_phase_seconds{phase="frozen"}) > 10
+      labels:
+        severity: critical
+    - alert: KvraftMoveStalled
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftmovestalled
+        summary: '{{ $labels.job }}: a shard move makes no progress.'
+      expr: max by (job) (kvraft_cell_move_phase_seconds) > 1800 or max by (job) (kvraft_cell_move_retries)
+        >= 10
+      for: 5m
+      labels:
+        severity: warning
+    - alert: KvraftOutboxStalled
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftoutboxstalled
+        summary: '{{ $labels.job }}: a cross-shard effect has waited for {{ $value |
+          humanizeDuration }}.'
+      expr: min by (job) (kvraft_cell_outbox_oldest_seconds) > 60
+      for: 2m
+      labels:
+        severity: critical
+    - alert: KvraftShardMapStale
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftshardmapstale
+        summary: '{{ $labels.job }}: the cell receives no updates from cell 0.'
+      expr: |
+        max by (job, cluster_name) (kvraft_cell_map_version)
+        < on (cluster_name) group_left () max by (cluster_name) (kvraft_cell_map_version offset 2m)
+      for: 5m
+      labels:
+        severity: warning
 
 ---
 # Source: kvraft/templates/monitoring.yaml

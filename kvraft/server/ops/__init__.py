@@ -5,9 +5,10 @@ scrape never delays a client.
 
 Modules:
 
-    endpoint   the thread and its routes
-    metrics    metric names, descriptions and sources
-    pulse      event loop lag and garbage collection pauses
-    readiness  the readiness probe
-    debugging  stack dumps, task lists and profiling
+    endpoint      the thread and its routes
+    metrics       metric names, descriptions and sources
+    cell_metrics  those of a sharded cluster
+    pulse         event loop lag and garbage collection pauses
+    readiness     the readiness probe
+    debugging     stack dumps, task lists and profiling
 """

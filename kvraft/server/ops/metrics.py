@@ -20,6 +20,7 @@ from kvraft.node.disk import ThreadedDisk
 from kvraft.node.node import Node
 from kvraft.rpc.calls import Calls
 from kvraft.rpc.users.media_keeper import MediaKeeper
+from kvraft.server.ops.cell_metrics import CELL_METRICS
 from kvraft.server.ops.pulse import Pulse
 from kvraft.server.tls import NodeTls
 from kvraft.storage.interfaces import LogStorage
@@ -383,6 +384,7 @@ METRICS: tuple[Metric[Seen], ...] = (
         "Failures of the media store on this node: unreachable, misconfigured or missing content.",
         lambda seen: seen.subject.media.counts["store_errors"],
     ),
+    *CELL_METRICS,
     # --- what is stored, and what is wrong ---
     Metric(GAUGE, "kvraft_revision", "Current revision of the state.", lambda seen: seen.node.revision),
     Metric(
