@@ -122,3 +122,7 @@ http:
     - {selector: kvraft.v1.AdminService.GetErasure, get: "/v1/erasures/{erasure_id}"}
     - {selector: kvraft.v1.AuthService.WhoAmI, get: "/v1/me"}
     - {selector: kvraft.v1.ClusterService.Status, get: "/v1/status"}
+
+    # Sharding.
+    - {selector: kvraft.v1.CellService.ListCells, get: "/v1/cells"}
+    - {selector: kvraft.v1.CellService.GetShardMap, get: "/v1/shardMap"}

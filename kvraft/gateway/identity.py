@@ -21,6 +21,14 @@ def subject_of(token: str, verified: auth_pb2.WhoAmIResponse) -> tuple[str, str]
     return verified.principal, device_id
 
 
+def claimed_user(token: str) -> str:
+    """Returns the user that a JWT names, or "". It is not verified, so use it only to choose a route."""
+    with suppress(jwt.PyJWTError, UnicodeError, RecursionError):  # a service token, or a malformed one
+        user_id = jwt.decode(token, options={"verify_signature": False}).get("sub")
+        return user_id.encode().decode() if isinstance(user_id, str) else ""
+    return ""
+
+
 def is_trusted_origin(headers: Headers, origins: Collection[str]) -> bool:
     """Returns whether a request comes from the gateway's own origin, one of `origins`, or no page at all."""
     origin, site = headers.get("origin"), headers.get("sec-fetch-site")

@@ -38,6 +38,7 @@ from kvraft.gateway.grpc_frames import (
     trailers,
     trailers_of,
 )
+from kvraft.gateway.identity import claimed_user
 from kvraft.gateway.metrics import METHOD
 from kvraft.proxy.backend import Caller, KnownLeader
 from kvraft.proxy.budget import Upload
@@ -63,8 +64,12 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
     """Passes on one call, until it ends or the caller goes."""
     headers, path, relay = dict(scope["headers"]), scope["path"], None
     try:
-        caller = await shared.backend.caller(token_of(headers), scope[METHOD])
-        with caller.waiting() as way, shared.streams.open("grpc") as end:
+        token = token_of(headers)
+        caller = await shared.backend.caller(token, scope[METHOD])
+        with (
+            caller.waiting(claimed_user(token) if path in _FOR_LEADER else "") as way,
+            shared.streams.open("grpc") as end,
+        ):
             route = way.leader if path in _FOR_LEADER else way.media if path in _FOR_MEDIA else way.node
             endpoint = await reached(route, way.failover.pacing)
             passed = [

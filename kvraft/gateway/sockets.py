@@ -30,7 +30,7 @@ from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway import presence
 from kvraft.gateway.calls import token_of
-from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
+from kvraft.gateway.identity import WHO_AM_I, claimed_user, is_trusted_origin, subject_of
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.relay import Call, reached
@@ -117,7 +117,7 @@ class _Receiver:
         """Relays both directions. Always ends by raising the reason."""
         token, first = await _credentials(self._socket)
         self._caller = await self._backend.caller(token, _RECEIVE.name)
-        with self._caller.waiting() as self._way:
+        with self._caller.waiting(claimed_user(token)) as self._way:
             self._endpoint = await reached(self._way.leader, self._way.failover.pacing)
             try:
                 await self._authenticate(token)

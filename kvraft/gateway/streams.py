@@ -138,8 +138,10 @@ async def messages(
     request.after_seq = max(request.after_seq, last or 0)
     request.ClearField("wait")  # the first pull returns at once and decides the HTTP status
     failures, has_started = 0, False
-    with caller.waiting() as way:
+    with caller.waiting(request.user_id) as assigned:
+        way = assigned
         while True:
+            way = caller.way(request.user_id, way)  # the user may have moved to another cell
             try:
                 events = await _pull(way, method_of(method), request)
             except KvraftError as error:

@@ -17,6 +17,7 @@ from kvraft.client.wire.routes import KnownLeader, find_serving
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.cache import Cache, Totals
 from kvraft.proxy.callers import Caller, Service, method_of
+from kvraft.proxy.cells import CellDirectory
 from kvraft.proxy.policy import Policy
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.routing import Nodes
@@ -47,6 +48,11 @@ class Backend:
         self.timeout_s = timeout_s
         are_local = all(is_local(each) or is_loopback(each) for each in self._nodes.calls.addresses)
         self._forwards_tokens = tls is not None or are_local or insecure
+        # A loopback address in the map of a remote cluster would name the gateway's own machine.
+        is_secure = tls is not None or insecure
+        self._cells = CellDirectory(
+            self._nodes, tls, lambda each: are_local if is_loopback(each) else is_secure or not are_local
+        )
         self.policy = policy or Policy()
         self.cached = Totals()
         self._cache = partial(Cache, prefixes=cached, totals=self.cached)
@@ -86,7 +92,8 @@ class Backend:
         key = hashlib.sha256(token.encode(errors="replace")).digest()
         caller = self._end_users.get(key)
         if caller is None:
-            caller = self._end_users[key] = Caller(self._nodes, self.headers(token), self.policy.allowance())
+            caller = Caller(self._nodes, self.headers(token), self.policy.allowance(), self._cells)
+            self._end_users[key] = caller
         self._recent[caller] = None
         self._recent.move_to_end(caller)
         if len(self._recent) > CALLERS_MAX:
@@ -119,7 +126,7 @@ class Backend:
         return await find_serving(self._nodes.current)
 
     def _new_service(self, token: str) -> Service:
-        return Service(self._nodes, self.headers(token), self.policy.allowance(), self._cache)
+        return Service(self._nodes, self.headers(token), self.policy.allowance(), self._cache, self._cells)
 
     def _longest_idle(self) -> str | None:
         return next((token for token, each in self._services.items() if token and not each.under_way), None)
@@ -128,4 +135,5 @@ class Backend:
         """Ends all connections."""
         for service in list(self._services.values()):
             await service.close()
+        await self._cells.close()
         await self._nodes.close()

@@ -26,11 +26,13 @@ from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import Leader
 from kvraft.client.wire.method import Method
+from kvraft.client.wire.owners import owners_of
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.batch_calls import BatchCalls
 from kvraft.proxy.cache import Cache
+from kvraft.proxy.cells import CellDirectory
 from kvraft.proxy.policy import Allowance
 from kvraft.proxy.pool import PooledFailover
 from kvraft.proxy.routing import Nodes, Way
@@ -58,10 +60,14 @@ _LONG_POLLS = (message_pb2.PullMessagesRequest, push_pb2.LeasePushEntriesRequest
 class Caller:
     """The holder of one token."""
 
-    __slots__ = ("__weakref__", "_headers", "_nodes", "_streams", "allowance", "under_way")
+    __slots__ = ("__weakref__", "_cells", "_headers", "_nodes", "_streams", "allowance", "under_way")
 
-    def __init__(self, nodes: Nodes, headers: Headers, allowance: Allowance) -> None:
+    def __init__(
+        self, nodes: Nodes, headers: Headers, allowance: Allowance, cells: CellDirectory | None = None
+    ) -> None:
+        """Without `cells`, every request goes to `nodes`."""
         self._nodes = nodes
+        self._cells = cells
         self._headers = headers
         self._streams = 0
         self.allowance = allowance
@@ -74,6 +80,27 @@ class Caller:
 
     async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
         """Makes a unary call. `timeout_s` replaces the gateway's timeout. Raises KvraftError."""
+        if (direct := self._at_owner(method, request)) is not None:
+            return await direct.call(method, request, timeout_s)
+        return await self._call_here(method, request, timeout_s)
+
+    def _at_owner(self, method: MethodDescriptor, request: Message) -> Caller | None:
+        """Returns this caller at the cell that owns the request's data, if that saves a hop."""
+        if self._cells is None or self._cells.is_idle:
+            return None
+        owners = owners_of(method_of(method), request)
+        nodes = self._nodes_of(owners[0] if owners else "")
+        return None if nodes is self._nodes else self._at(nodes)
+
+    def _nodes_of(self, owner_id: str) -> Nodes:
+        if self._cells is None or not owner_id:
+            return self._nodes
+        return self._cells.nodes_of(owner_id, self._headers)
+
+    def _at(self, nodes: Nodes) -> Caller:
+        return Caller(nodes, self._headers, self.allowance)
+
+    async def _call_here(self, method: MethodDescriptor, request: Any, timeout_s: float | None) -> Message:
         known: Method[Message] = method_of(method)
         failover = self.failover if timeout_s is None else self.failover.with_timeout(timeout_s)
         if _is_ephemeral(request):
@@ -116,18 +143,20 @@ class Caller:
         finally:
             self.under_way -= 1
 
-    def way(self) -> Way:
-        """Returns the routes for a stream that does not count against the policy."""
-        return Way(self._nodes, self._headers)
+    def way(self, user_id: str = "", current: Way | None = None) -> Way:
+        """Returns the routes for a stream that does not count against the policy. With `user_id` they lead to
+        that user's cell. `current` is returned if it still does."""
+        nodes = self._nodes_of(user_id)
+        return current if current is not None and current.pool is nodes.streams else Way(nodes, self._headers)
 
     @contextmanager
-    def waiting(self) -> Iterator[Way]:
+    def waiting(self, user_id: str = "") -> Iterator[Way]:
         """Counts a stream against the policy and yields its routes. Raises ResourceExhausted."""
         self.allowance.check_streams(self._streams)
         self._streams += 1
         self.under_way += 1
         try:
-            yield self.way()
+            yield self.way(user_id)
         finally:
             self._streams -= 1
             self.under_way -= 1
@@ -150,12 +179,20 @@ class Service(Caller):
     """A principal, or all callers without a token. Its writes carry request IDs, so the gateway can retry
     them and the cluster applies them once."""
 
-    __slots__ = ("_batch_calls", "_cache", "_failover", "_leader", "_pipeline")
+    __slots__ = ("_batch_calls", "_cache", "_direct", "_failover", "_leader", "_new_cache", "_pipeline")
 
     def __init__(
-        self, nodes: Nodes, headers: Headers, allowance: Allowance, cached: Callable[[Failover], Cache]
+        self,
+        nodes: Nodes,
+        headers: Headers,
+        allowance: Allowance,
+        cached: Callable[[Failover], Cache],
+        cells: CellDirectory | None = None,
     ) -> None:
-        super().__init__(nodes, headers, allowance)
+        super().__init__(nodes, headers, allowance, cells)
+        self._new_cache = cached
+        self._direct: dict[Nodes, Service] = {}
+        """This service at other cells. Each has its own pipeline, so a slow cell delays no other."""
         self._failover = failover = PooledFailover(nodes.calls, headers)
         self._cache = cached(failover)
         self._leader = Leader(failover)
@@ -176,12 +213,19 @@ class Service(Caller):
                     return cached
                 if not request.min_revision:
                     return await self._get(request, timeout_s)
+            if (direct := self._at_owner(method, request)) is not None:
+                return await direct.call(method, request, timeout_s)
             place = _places().get(type(request))
             if place is not None and _fits_pipeline(request):
                 return await self._write(method, place, request, timeout_s)
-            return await super().call(method, request, timeout_s)
+            return await self._call_here(method, request, timeout_s)
         finally:
             self.under_way -= 1
+
+    def _at(self, nodes: Nodes) -> Caller:
+        if nodes not in self._direct:
+            self._direct[nodes] = Service(nodes, self._headers, self.allowance, self._new_cache)
+        return self._direct[nodes]
 
     async def _get(self, request: kv_pb2.GetRequest, timeout_s: float | None) -> Message:
         header, result = await self._pipeline.read(request.key, request.consistency, timeout_s)
@@ -222,6 +266,8 @@ class Service(Caller):
 
     async def close(self) -> None:
         """Ends what is under way."""
+        for direct in list(self._direct.values()):
+            await direct.close()
         await self._cache.close()
         await self._pipeline.close()
         for batch_calls in list(self._batch_calls.values()):

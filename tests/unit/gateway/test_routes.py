@@ -14,7 +14,7 @@ from kvraft.gateway.transcoding import request_of
 from kvraft.v1 import common_pb2, kv_pb2, message_pb2
 from tests.docs.openapi_document import Document
 
-OF_OPERATORS = {"AuthService", "ClusterService", "ClientService", "AdminService"}
+OF_OPERATORS = {"AuthService", "CellService", "ClusterService", "ClientService", "AdminService"}
 """What `kvctl` is for. Some of it is served all the same."""
 
 

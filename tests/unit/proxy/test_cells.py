@@ -1,0 +1,140 @@
+"""The gateway calls a cell directly only while a probe shows that it is the right one and has a leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any
+
+import grpc
+import jwt
+import pytest
+
+from kvraft.api.shards import shard_of
+from kvraft.gateway.identity import claimed_user
+from kvraft.proxy import cells
+from kvraft.proxy.backend import Backend
+from kvraft.v1 import cell_pb2, cell_pb2_grpc, message_pb2, message_pb2_grpc
+from tests.cluster.harness import eventually
+
+GET_QUEUE = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["GetQueue"]
+END_USER = jwt.encode({"sub": "bob"}, "k" * 32)
+
+
+class Node(cell_pb2_grpc.CellServiceServicer, message_pb2_grpc.MessageServiceServicer):
+    def __init__(self, cell_id: int, shard_map: cell_pb2.ShardMap) -> None:
+        self.cell_id, self.shard_map, self.leader_id, self.probes = cell_id, shard_map, 1, 0
+        self._name = str(cell_id)
+        self.server = grpc.aio.server()
+        cell_pb2_grpc.add_CellServiceServicer_to_server(self, self.server)
+        message_pb2_grpc.add_MessageServiceServicer_to_server(self, self.server)
+        self.address = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
+        shard_map.cells.add(cell_id=cell_id, state=cell_pb2.CELL_STATE_OPEN).members.add(
+            client_address=self.address
+        )
+
+    async def GetShardMap(self, _request: Any, _context: Any) -> cell_pb2.GetShardMapResponse:  # noqa: N802
+        self.probes += 1
+        header = {"leader_id": self.leader_id}
+        return cell_pb2.GetShardMapResponse(header=header, shard_map=self.shard_map, cell_id=self.cell_id)
+
+    async def GetQueue(self, _request: Any, _context: Any) -> message_pb2.GetQueueResponse:  # noqa: N802
+        return message_pb2.GetQueueResponse(queue={"device_id": self._name})
+
+
+class Site:
+    def __init__(self, token: str) -> None:
+        self.map = cell_pb2.ShardMap(version=1, owners=[0] * 1_024)
+        self.map.owners[shard_of("bob")] = 1
+        self.nodes = [Node(cell_id, self.map) for cell_id in range(2)]
+        self.backend, self.token = Backend(self.nodes[0].address, None, 20.0), token
+
+    async def cell_for(self, user_id: str) -> int:
+        caller = await self.backend.caller(self.token)
+        response: Any = await caller.call(GET_QUEUE, message_pb2.GetQueueRequest(user_id=user_id))
+        return int(response.queue.device_id)
+
+    async def routes_bob_to(self, cell_id: int) -> None:
+        async def does() -> bool:
+            return await self.cell_for("bob") == cell_id
+
+        await eventually(does, f"requests go to cell {cell_id}")
+
+
+@asynccontextmanager
+async def serving(token: str = "") -> AsyncIterator[Site]:
+    site = Site(token)
+    async with AsyncExitStack() as stack:
+        for node in site.nodes:
+            await node.server.start()
+            stack.push_async_callback(node.server.stop, None)
+        stack.push_async_callback(site.backend.close)
+        yield site
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cells, "REFRESH_S", 0.0)
+
+
+@pytest.mark.parametrize("token", ["", END_USER], ids=["service", "end user"])
+def test_requests_and_streams_follow_the_map(token: str) -> None:
+    async def story() -> None:
+        async with serving(token) as site:
+            assert await site.cell_for("bob") == 0, "the first request does not wait for the map"
+            await site.routes_bob_to(1)
+            assert await site.cell_for("ann") == 0
+            caller = await site.backend.caller(token)
+            way = caller.way("bob")
+            assert list(way.pool.addresses) == [site.nodes[1].address]
+            assert caller.way("bob", way) is way
+            site.map.owners[shard_of("bob")] = 0
+            await site.routes_bob_to(0)
+            assert list(caller.way("bob", way).pool.addresses) == [site.nodes[0].address]
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{"leader_id": 0}, {"cell_id": 2}, {"shard_map": cell_pb2.ShardMap(cells=[{"cell_id": 0}])}],
+    ids=["no leader", "another cell", "another cluster"],
+)
+def test_a_cell_that_fails_its_probe_is_not_used(change: dict[str, Any]) -> None:
+    async def story() -> None:
+        async with serving() as site:
+            await site.routes_bob_to(1)
+            vars(site.nodes[1]).update(change)
+            await site.routes_bob_to(0)
+
+    asyncio.run(story())
+
+
+def test_an_unreachable_cell_is_not_used() -> None:
+    async def story() -> None:
+        async with serving() as site:
+            await site.nodes[1].server.stop(None)
+            while site.nodes[0].probes < 3:
+                assert await site.cell_for("bob") == 0
+
+    asyncio.run(story())
+
+
+def test_an_unsharded_cluster_is_asked_once() -> None:
+    async def story() -> None:
+        async with serving() as site:
+            site.map.Clear()
+            while not site.nodes[0].probes:
+                await site.cell_for("bob")
+            assert [await site.cell_for("bob") for _ in range(5)] == [0] * 5
+            assert site.nodes[0].probes == 1
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    "token", ["", "a.b.c", jwt.encode({"sub": "\ud800"}, "k" * 32), jwt.encode({}, "k" * 32)]
+)
+def test_a_token_without_a_valid_subject_names_no_user(token: str) -> None:
+    assert (claimed_user(token), claimed_user(END_USER)) == ("", "bob")
