@@ -27,6 +27,7 @@ pytestmark = [
 PAGES = (
     "/",
     "/node?id=1",
+    "/cells",
     "/queues",
     "/queue?user=bob&device=phone",
     "/user?user=ann",

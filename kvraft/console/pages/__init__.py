@@ -1,6 +1,7 @@
 """The console's pages and actions, one module per topic.
 
     nodes      cluster overview, node status and membership
+    cells      cells, shards and moves
     queues     device queues and their messages
     users      devices, sessions, groups and contacts
     keys       keys and values
@@ -15,6 +16,6 @@ The import order determines the menu order.
 
 # ruff: noqa: I001
 
-from kvraft.console.pages import nodes, queues, users, keys, leases, rights, audit, backups, tasks
+from kvraft.console.pages import nodes, cells, queues, users, keys, leases, rights, audit, backups, tasks
 
-__all__ = ["audit", "backups", "keys", "leases", "nodes", "queues", "rights", "tasks", "users"]
+__all__ = ["audit", "backups", "cells", "keys", "leases", "nodes", "queues", "rights", "tasks", "users"]

@@ -1,0 +1,100 @@
+"""The cells of a sharded cluster, their shards, and moves."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from itertools import groupby
+
+from starlette.exceptions import HTTPException
+
+from kvraft.api.shards import MOVE_SHARDS_MAX, SHARDS, shard_of
+from kvraft.client import ShardMap
+from kvraft.console.asked import Asked
+from kvraft.console.pages.nodes import operates
+from kvraft.console.plans import Plan
+from kvraft.console.table import action, page
+
+
+@page("/cells", "Cells")
+async def cells(asked: Asked) -> Mapping[str, object]:
+    """Uses the node's own copy of the map, so that the page also works without a quorum in cell 0."""
+    shard_map = await asked.client.cells.shard_map(linearizable=False)
+    statuses = await asked.client.cells.list() if shard_map.is_sharded else ()
+    owner_id = asked.text("id")
+    return {
+        "map": shard_map,
+        "statuses": statuses,
+        "ranges": _ranges(shard_map),
+        "parts": [(status, part) for status in statuses for part in status.moves],
+        "owner_id": owner_id,
+        "shard": shard_of(owner_id),
+    }
+
+
+def _ranges(shard_map: ShardMap) -> dict[int, list[str]]:
+    """Returns each cell's runs of consecutive shards."""
+    found: dict[int, list[str]] = defaultdict(list)
+    first = 0
+    for cell_id, run in groupby(shard_map.owners):
+        count = len(list(run))
+        found[cell_id].append(_span(first, count))
+        first += count
+    return found
+
+
+def _span(first: int, count: int) -> str:
+    return str(first) if count == 1 else f"{first}-{first + count - 1}"
+
+
+@action("Move", operates)
+async def move_shards(asked: Asked) -> Plan:
+    """Queues one move. The cluster refuses it if it is unsafe."""
+    first, count, destination = asked.number("first"), asked.number("count"), asked.number("to")
+    if not 1 <= count <= MOVE_SHARDS_MAX or first + count > SHARDS:
+        raise HTTPException(400, f"a move covers 1 to {MOVE_SHARDS_MAX} of the shards 0 to {SHARDS - 1:,}")
+    shard_map = await asked.client.cells.shard_map()
+    if all(cell.cell_id != destination for cell in shard_map.live_cells):
+        raise HTTPException(404, f"the cluster has no cell {destination}")
+    source = shard_map.owners[first]
+
+    async def do() -> str:
+        await asked.client.cells.move(first, destination, count)
+        return "The move was queued."
+
+    return Plan(
+        title=f"Move {'shard' if count == 1 else 'shards'} {_span(first, count)} to cell {destination}",
+        effects=(
+            f"Cell {source} will copy their users and groups to cell {destination} while it serves them.",
+            "Their requests will pause briefly at the end of the copy.",
+        ),
+        do=do,
+        back="/cells",
+        seen=source,
+        fields={name: asked.text(name) for name in ("first", "count", "to")},
+    )
+
+
+@action("Abort", operates)
+async def abort_move(asked: Asked) -> Plan:
+    """Cancels a move that is not committed."""
+    shard = asked.number("shard")
+    move = next((each for each in (await asked.client.cells.shard_map()).moves if shard in each.shards), None)
+    if move is None:
+        raise HTTPException(404, f"shard {shard} is not moving")
+
+    async def do() -> str:
+        owner = (await asked.client.cells.abort(shard)).owners[shard]
+        if owner != move.source:
+            return f"The move had already completed: cell {owner} owns the shards."
+        return "The move was aborted."
+
+    return Plan(
+        title=f"Abort the move of {_span(move.first_shard, move.shard_count)}",
+        effects=(
+            f"Cell {move.source} will keep the shards, and cell {move.destination} will delete its copy.",
+        ),
+        do=do,
+        back="/cells",
+        seen=move.destination,
+    )
