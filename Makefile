@@ -230,6 +230,10 @@ sbom: install ## Write a CycloneDX SBOM with known vulnerabilities to dist/kvraf
 demo: install ## Demonstrate messaging and leader failover on 3 nodes
 	$(BIN)/kvraft demo
 
+.PHONY: demo-cells
+demo-cells: install ## Grow a secured cluster from 1 cell to 4 while users chat and leaders are killed
+	$(BIN)/kvraft demo --cells
+
 # Dependencies of `make bench-peers`. Go builds the load generator, etcd and nats-server at the versions in go.mod.
 # RabbitMQ and Redis come from conda-forge. The benchmark reports any that are missing.
 PEERS := $(abspath $(VENV))/peers
@@ -277,6 +281,10 @@ bench-failover: install ## Measure the time from a leader kill to the next write
 .PHONY: bench-idle
 bench-idle: install ## Measure gateway memory, CPU and latency with 10,000 idle browsers
 	$(BIN)/python -m bench.idle
+
+.PHONY: bench-cells
+bench-cells: install ## Measure shard move pauses, and CPU, throughput and memory by number of cells
+	$(BIN)/python -m bench.cells
 
 .PHONY: bench-flush
 bench-flush: install ## Measure put latency while the nodes flush 1,000,000 rows

@@ -7,6 +7,8 @@ idle            `make bench-idle`: a gateway before which thousands of browsers 
 cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
 cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
 history         `make bench-history`: the cost of a history page by the size of the conversation
+cells           `make bench-cells`: shard move pauses; CPU, throughput and memory by number of cells
+cpu_share       limits the CPU of each node for it
 failover        `make bench-failover`: from the death of a leader to the next write
 flush           `make bench-flush`: a put while the state is written to its files
 media           `make bench-media`: throughput and peak memory of a large upload and download

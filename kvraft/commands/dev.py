@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,11 +19,12 @@ import click
 
 from kvraft.api.addresses import AddressError, MemberAddresses, check_address
 from kvraft.api.copyable import Copyable
-from kvraft.client import Client, DeadlineExceeded, KvraftError, Role, Unavailable
+from kvraft.client import Client, DeadlineExceeded, KvraftError, Role, TlsFiles, Unavailable
 from kvraft.etcd.server import EtcdServer
 from kvraft.local.auth import LocalAuth
+from kvraft.local.cells import Members, endpoints_of, join_cells, loopback_cells
 from kvraft.local.certs import LocalCertificates
-from kvraft.local.child_nodes import gateway_log_path, log_path, loopback_members, start_gateway, start_node
+from kvraft.local.child_nodes import gateway_log_path, log_path, start_gateway, start_node
 from kvraft.local.issuer import LocalIssuer
 from kvraft.process import exit_codes, signals
 from kvraft.proxy.backend import Backend
@@ -31,6 +32,8 @@ from kvraft.storage.log import read_identity
 
 STOP_TIMEOUT_S = 15.0
 """After SIGTERM; then SIGKILL."""
+JOIN_STEP_S = 5.0
+"""Timeout of each step in joining cells, after which a stop signal is noticed."""
 POLL_INTERVAL_S = 0.2
 """How often the nodes are looked at, and asked who leads."""
 
@@ -44,6 +47,7 @@ class _Child:
     """Where it serves."""
     log_path: Path
     process: subprocess.Popen[bytes]
+    cell: int = 0
     answered: bool = False
 
     def say(self, event: str) -> None:
@@ -53,6 +57,7 @@ class _Child:
 def run(
     *,
     nodes: int,
+    cells: int = 1,
     data_directory: Path,
     base_port: int,
     secure: bool,
@@ -66,15 +71,16 @@ def run(
     `etcd_address` etcd's clients are served there. `auth` implies `secure` and `gateway`, and enables
     RBAC."""
     secure, gateway = secure or auth, gateway or auth or bool(origins)
-    members = loopback_members(nodes, base_port)
-    gateway_address = f"127.0.0.1:{base_port + 2 * nodes}" if gateway else None
+    layout = loopback_cells(cells, nodes, base_port)
+    members = {node_id: each for cell in layout for node_id, each in cell.items()}
+    gateway_address = f"127.0.0.1:{base_port + 2 * len(members)}" if gateway else None
     try:
         _check_addresses(members)
         if gateway_address is not None:
             _check_address(gateway_address, "the gateway")
         if etcd_address is not None:
             _check_etcd_address(etcd_address)
-        _check_data(data_directory, members)
+        _check_data(data_directory, nodes, cells)
         if not auth and LocalIssuer.exists(data_directory):
             raise _Refused(
                 f"{data_directory} holds a cluster with RBAC enabled: add --auth, or use another --data-dir",
@@ -93,7 +99,7 @@ def run(
         return exit_codes.DATA_DIRECTORY_REFUSED
     return asyncio.run(
         _run(
-            members,
+            layout,
             data_directory,
             certificates,
             credentials,
@@ -137,25 +143,54 @@ def _check_etcd_address(address: str) -> None:
         ) from None
 
 
-def _check_data(data_directory: Path, members: Mapping[int, MemberAddresses]) -> None:
+def _check_data(data_directory: Path, nodes: int, cells: int) -> None:
     """Nodes of another cluster must not come up beside those that begin a new one."""
     if not data_directory.exists():
         return
     # (`Path.glob` finds nothing in a directory that it may not read.)
+    last_id = 0
     for node in sorted(data_directory.iterdir()):
         log = node / "log"
         identity = read_identity(log) if node.name.startswith("node") and log.is_dir() else None
-        if identity is not None and identity.founders.voters != tuple(members):
+        if identity is None:
+            continue
+        last_id = max(last_id, identity.node_id)
+        first_id = identity.node_id - (identity.node_id - 1) % nodes
+        if identity.founders.voters != tuple(range(first_id, first_id + nodes)):
             count = len(identity.founders.voters)
             raise _Refused(
-                f"{data_directory} holds a cluster of {count} nodes, not {len(members)}: start it with "
+                f"{data_directory} holds a cluster of {count} nodes, not {nodes}: start it with "
                 f"--nodes {count}, or use another --data-dir",
                 exit_codes.DATA_DIRECTORY_REFUSED,
             )
+    if last_id > nodes * cells:
+        count = -(-last_id // nodes)
+        raise _Refused(
+            f"{data_directory} holds a cluster of {count} cells, not {cells}: start it with --cells {count}, "
+            "or use another --data-dir",
+            exit_codes.DATA_DIRECTORY_REFUSED,
+        )
+
+
+def _start_nodes(
+    layout: Sequence[Members], directory: Path, certificates: LocalCertificates | None
+) -> Iterator[_Child]:
+    for cell, members in enumerate(layout):
+        for node_id, member in members.items():
+            process = start_node(
+                node_id=node_id,
+                cluster_name="dev",
+                cell=cell,
+                directory=directory,
+                members=members,
+                flags=[] if certificates is None else certificates.flags(node_id),
+            )
+            name = f"node{node_id}" if len(layout) == 1 else f"node{node_id} (cell {cell})"
+            yield _Child(name, member.client_address, log_path(directory, node_id), process, cell)
 
 
 async def _run(
-    members: Mapping[int, MemberAddresses],
+    layout: Sequence[Members],
     data_directory: Path,
     certificates: LocalCertificates | None,
     credentials: LocalAuth | None,
@@ -170,26 +205,20 @@ async def _run(
     nodes: list[_Child] = []
     gateway: _Child | None = None
     tls = None if certificates is None else certificates.caller
+    observer_tls = tls if credentials is None else credentials.admin_tls
     try:
-        for node_id, member in members.items():
-            process = start_node(
-                node_id=node_id,
-                cluster_name="dev",
-                directory=data_directory,
-                members=members,
-                flags=[] if certificates is None else certificates.flags(node_id),
-            )
-            log = log_path(data_directory, node_id)
-            nodes.append(_Child(f"node{node_id}", member.client_address, log, process))
-        endpoints = ",".join(member.client_address for member in members.values())
+        nodes.extend(_start_nodes(layout, data_directory, certificates))
+        endpoints = endpoints_of(layout[0])
         click.echo(f"export KVRAFT_ENDPOINTS={endpoints}")
         if tls is not None:
             click.echo(tls.exports)
         if credentials is not None:
-            await _enable_auth(credentials, endpoints, data_directory, nodes, stopping)
+            await _enable_auth(credentials, endpoints, data_directory, nodes[: len(layout[0])], stopping)
+        if len(layout) > 1:
+            await _join_cells(layout, observer_tls, data_directory, nodes, stopping)
         if gateway_address is not None and not stopping.is_set():
             process = start_gateway(
-                directory=data_directory, members=members, address=gateway_address, tls=tls, origins=origins
+                directory=data_directory, members=layout[0], address=gateway_address, tls=tls, origins=origins
             )
             gateway = _Child("gateway", gateway_address, gateway_log_path(data_directory), process)
         async with AsyncExitStack() as stack:
@@ -197,7 +226,6 @@ async def _run(
                 server = EtcdServer(Backend(endpoints, tls, 5.0), (f"http://{etcd_address}",))
                 await stack.enter_async_context(server.serving(etcd_address))
                 click.echo(f"export ETCDCTL_ENDPOINTS={etcd_address}")
-            observer_tls = tls if credentials is None else credentials.admin_tls
             client = await stack.enter_async_context(Client(endpoints, tls=observer_tls, timeout_s=2))
             return await _watch(nodes, gateway, client, stopping)
     except _Refused as refusal:
@@ -224,6 +252,28 @@ async def _enable_auth(
             click.echo(f"export KVRAFT_TOKEN_FILE={quote(str(credentials.service_token_file))}")
             click.echo(f"# administrator: kvctl --token-file {quote(str(credentials.admin_token_file))} ...")
             click.echo(f"# end-user JWT: kvraft dev-token --data-dir {quote(str(directory))} USER")
+            return
+
+
+async def _join_cells(
+    layout: Sequence[Members],
+    tls: TlsFiles | None,
+    directory: Path,
+    nodes: list[_Child],
+    stopping: asyncio.Event,
+) -> None:
+    """Joins the cells as soon as they run, and prints their shares. Raises _Refused."""
+    while not stopping.is_set():
+        try:
+            shard_map = await asyncio.to_thread(join_cells, layout, tls, timeout_s=JOIN_STEP_S)
+        except KvraftError as error:
+            all_run = all(node.process.poll() is None for node in nodes)
+            if not all_run or not isinstance(error, Unavailable | DeadlineExceeded):
+                problem = f"cannot join the cells: {error}; the node logs are in {directory}"
+                raise _Refused(problem, exit_codes.UNEXPECTED) from None
+        else:
+            for cell in shard_map.live_cells:
+                click.echo(f"cell {cell.cell_id}: owns {len(shard_map.shards_of(cell.cell_id))} shards")
             return
 
 
@@ -293,7 +343,7 @@ async def _end_of(process: subprocess.Popen[bytes]) -> int:
 
 async def _tell_elections(nodes: list[_Child], client: Client) -> None:
     """Asks the nodes, again and again, and tells who answers for the first time and who leads anew."""
-    led_term = 0
+    led_terms = dict.fromkeys((node.cell for node in nodes), 0)
     while True:
         for node in nodes:
             if node.process.poll() is not None:
@@ -305,9 +355,9 @@ async def _tell_elections(nodes: list[_Child], client: Client) -> None:
             if not node.answered:
                 node.answered = True
                 node.say(f"started, serves clients at {node.address}, logs to {node.log_path}")
-            if status.role is Role.LEADER and status.header.term > led_term:
-                led_term = status.header.term
-                node.say(f"elected leader in term {led_term}")
+            if status.role is Role.LEADER and status.header.term > led_terms[node.cell]:
+                led_terms[node.cell] = status.header.term
+                node.say(f"elected leader in term {status.header.term}")
         await asyncio.sleep(POLL_INTERVAL_S)
 
 

@@ -170,7 +170,15 @@ def show_config(
 
 
 @main.command()
-@click.option("--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="Number of nodes.")
+@click.option("--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="Nodes per cell.")
+@click.option(
+    "--cells",
+    type=click.IntRange(1, 16),
+    default=1,
+    show_default=True,
+    help="Number of cells (Raft groups). Shards are spread evenly if an open cell has none. A later run may "
+    "raise the number, but not lower it.",
+)
 @click.option(
     "--data-dir",
     type=_Directory(),
@@ -217,6 +225,7 @@ def show_config(
 def dev(
     *,
     nodes: int,
+    cells: int,
     data_dir: Path,
     base_port: int,
     secure: bool,
@@ -236,6 +245,7 @@ def dev(
     log_output.take_over("stdout")
     code = cluster.run(
         nodes=nodes,
+        cells=cells,
         data_directory=data_dir,
         base_port=base_port,
         secure=secure,
@@ -283,9 +293,15 @@ def version() -> None:
 @click.option(
     "--data-dir",
     type=_Directory(),
-    help="Empty directory for the data of the three nodes (default: a temporary directory).",
+    help="Empty directory for the data of the nodes (default: a temporary directory).",
 )
-def demo(data_dir: Path | None) -> None:
+@click.option(
+    "--cells",
+    is_flag=True,
+    help="Run the sharding demo instead: grow a secured cluster from 1 cell to 4 (12 nodes) while users "
+    "chat and leaders are killed.",
+)
+def demo(data_dir: Path | None, *, cells: bool) -> None:
     """Run a messaging and failover demo on a local cluster.
 
     Sends messages to offline users, blocked users and groups, kills the leader, and counts the deliveries.
@@ -298,7 +314,7 @@ def demo(data_dir: Path | None) -> None:
     log_output.take_over("stdout")
     if data_dir is None:
         with TemporaryDirectory("kvraft-demo-") as temporary:
-            sys.exit(demonstration.main(temporary))
+            sys.exit(demonstration.main(temporary, cells=cells))
     try:
         data_dir.mkdir(parents=True, exist_ok=True)
         is_empty = not any(data_dir.iterdir())
@@ -306,7 +322,7 @@ def demo(data_dir: Path | None) -> None:
         refuse(f"the directory {data_dir} cannot be used: {error}")
     if not is_empty:
         refuse(f"--data-dir {data_dir} is not empty; the demo requires an empty directory")
-    sys.exit(demonstration.main(data_dir))
+    sys.exit(demonstration.main(data_dir, cells=cells))
 
 
 for command in (certs, console, etcd, gateway, inspect, recover, restore):

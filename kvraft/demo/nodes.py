@@ -7,8 +7,11 @@ import subprocess
 import time
 from pathlib import Path
 
-from kvraft.client import Client, KvraftError, Role, Status
+from kvraft.client import Client, KvraftError, Role, Status, TlsFiles
+from kvraft.local.cells import Members
+from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import loopback_members, start_node
+from kvraft.machine import features
 
 NODES = 3
 PATIENCE_S = 30.0
@@ -25,9 +28,21 @@ class NodesError(Exception):
 class Nodes:
     """The processes, their data, and what they say about themselves."""
 
-    def __init__(self, data_directory: Path) -> None:
+    def __init__(
+        self,
+        data_directory: Path,
+        members: Members | None = None,
+        *,
+        cell: int = 0,
+        certificates: LocalCertificates | None = None,
+        admin_tls: TlsFiles | None = None,
+    ) -> None:
+        """The further arguments describe one cell of a secured cluster."""
         self._directory = data_directory
-        self._members = loopback_members(NODES)
+        self._members = members or loopback_members(NODES)
+        self._cell = cell
+        self._certificates = certificates
+        self._tls = admin_tls
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     @property
@@ -41,12 +56,17 @@ class Nodes:
 
     def client(self, node_id: int) -> Client:
         """Returns a client that knows of one node only."""
-        return Client(self._members[node_id].client_address, timeout_s=PATIENCE_S)
+        return Client(self._members[node_id].client_address, tls=self._tls, timeout_s=PATIENCE_S)
 
     def start(self, node_id: int) -> None:
         """Starts a node that does not run, with the data it had."""
         self._processes[node_id] = start_node(
-            node_id=node_id, cluster_name="demo", directory=self._directory, members=self._members
+            node_id=node_id,
+            cluster_name="demo",
+            cell=self._cell,
+            directory=self._directory,
+            members=self._members,
+            flags=[] if self._certificates is None else self._certificates.flags(node_id),
         )
 
     def kill(self, node_id: int) -> None:
@@ -75,6 +95,14 @@ class Nodes:
             await asyncio.sleep(_POLL_S)
         raise NodesError(f"no leader within {PATIENCE_S:.0f} s; the nodes' logs are in {self._directory}")
 
+    async def ready(self) -> Status:
+        """Waits for a leader that has recorded the feature level of a new cluster. Raises NodesError,
+        TimeoutError."""
+        async with asyncio.timeout(2 * PATIENCE_S):
+            while (status := await self.leader()).feature_level < features.LATEST:  # noqa: ASYNC110
+                await asyncio.sleep(_POLL_S)
+        return status
+
     async def digests(self) -> dict[int, int]:
         """Waits until all nodes have applied the same; each one's digest of its state there. Raises
         NodesError."""
@@ -91,7 +119,7 @@ class Nodes:
         running = [each for each, process in self._processes.items() if process.poll() is None]
 
         async def ask(node_id: int) -> Status | None:
-            async with Client(self._members[node_id].client_address, timeout_s=1.0) as client:
+            async with Client(self._members[node_id].client_address, tls=self._tls, timeout_s=1.0) as client:
                 try:
                     return await client.cluster.status()
                 except KvraftError:

@@ -77,6 +77,7 @@ def start_node(
     cluster_name: str,
     directory: Path,
     members: Mapping[int, MemberAddresses],
+    cell: int = 0,
     flags: Iterable[str] = (),
 ) -> subprocess.Popen[bytes]:
     """Starts a node with its data in `directory`/node*i* and its log appended to `directory`/node*i*.log.
@@ -90,6 +91,8 @@ def start_node(
         data_directory=directory / f"node{node_id}",
         members=members,
     )
+    if cell:
+        command.append(f"--cell={cell}")
     shared = f"--media-store={directory / 'media'}"
     with log_path(directory, node_id).open("ab") as log:
         return _start([*command, "--stop-at-eof", shared, *flags], log, environment())

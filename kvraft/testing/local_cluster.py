@@ -18,11 +18,11 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from kvraft.client import KvraftError, Role, SyncClient
+from kvraft.local.cells import endpoints_of, join_cells, loopback_cells
 from kvraft.local.child_nodes import (
     TemporaryDirectory,
     gateway_log_path,
     log_path,
-    loopback_members,
     start_gateway,
     start_node,
 )
@@ -48,6 +48,9 @@ class LocalClusterError(Exception):
 class LocalCluster:
     """A single-use context manager that runs `nodes` nodes as child processes, with IDs starting at 1.
 
+    With `cells` above 1 the cluster is sharded: each cell has `nodes` nodes and an equal share of the shards.
+    Node IDs continue from one cell to the next.
+
     The processes and their data are removed on exit, even if this process is killed. They do not inherit
     `KVRAFT_` variables or proxy settings.
     """
@@ -56,6 +59,7 @@ class LocalCluster:
         self,
         nodes: int = 3,
         *,
+        cells: int = 1,
         secure: bool = False,
         gateway: bool = False,
         auth: bool = False,
@@ -67,8 +71,11 @@ class LocalCluster:
         further flags of `kvraft serve` for every node, such as `--media-quota-bytes=1000000`."""
         if nodes < 1:
             raise ValueError(f"nodes is {nodes}: expected at least one")
+        if cells < 1:
+            raise ValueError(f"cells is {cells}: expected at least one")
         self._flags = tuple(flags)
-        self._members = loopback_members(nodes)
+        self._cells = loopback_cells(cells, nodes)
+        self._members = {node_id: each for members in self._cells for node_id, each in members.items()}
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._directory: TemporaryDirectory | None = None
         self._is_secure = secure or auth
@@ -87,8 +94,9 @@ class LocalCluster:
 
     @property
     def endpoints(self) -> str:
-        """The `endpoints` argument for `Client` and `SyncClient`: "host:port,host:port,..."."""
-        return ",".join(member.client_address for member in self._members.values())
+        """The `endpoints` argument for `Client` and `SyncClient`: "host:port,host:port,...". In a sharded
+        cluster, these are the nodes of cell 0."""
+        return endpoints_of(self._cells[0])
 
     @property
     def tls(self) -> TlsFiles | None:
@@ -126,17 +134,23 @@ class LocalCluster:
         """The IDs of all nodes, including stopped ones."""
         return list(self._members)
 
+    def nodes_of(self, cell: int) -> list[int]:
+        """Returns the IDs of a cell's nodes. Raises ValueError."""
+        if not 0 <= cell < len(self._cells):
+            raise ValueError(f"cell is {cell}: expected 0 to {len(self._cells) - 1}")
+        return list(self._cells[cell])
+
     def endpoint(self, node_id: int) -> str:
         """Returns a node's client address."""
         return self._members[node_id].client_address
 
-    def leader(self) -> int:
-        """Waits for a leader and returns its node ID. Raises LocalClusterError."""
+    def leader(self, cell: int = 0) -> int:
+        """Waits for the leader of a cell and returns its node ID. Raises LocalClusterError."""
+        node_ids = self.nodes_of(cell)
         deadline = time.monotonic() + START_S
-        tls = self.tls if self._auth is None else self._auth.admin_tls
-        with SyncClient(self.endpoints, tls=tls, timeout_s=1.0) as client:
+        with SyncClient(endpoints_of(self._cells[cell]), tls=self._admin_tls, timeout_s=1.0) as client:
             while time.monotonic() < deadline:
-                running = [each for each, process in self._processes.items() if process.poll() is None]
+                running = [each for each in node_ids if self._processes[each].poll() is None]
                 for node_id in running:
                     if self._leads(client, node_id):
                         return node_id
@@ -168,11 +182,13 @@ class LocalCluster:
         if process is not None and process.stdin is not None:
             process.stdin.close()
         certificates = [] if self._certificates is None else self._certificates.flags(node_id)
+        cell = (node_id - 1) // len(self._cells[0])
         self._processes[node_id] = start_node(
             node_id=node_id,
             cluster_name="local",
+            cell=cell,
             directory=self._path,
-            members=self._members,
+            members=self._cells[cell],
             flags=[*_FLAGS, *certificates, *self._flags],
         )
 
@@ -195,6 +211,8 @@ class LocalCluster:
             self._await_feature_level()
             if self._has_auth:
                 self._enable_auth()
+            if len(self._cells) > 1:
+                self._join_cells()
             if self._gateway_port is not None:
                 self._start_gateway(f"127.0.0.1:{self._gateway_port}")
         except BaseException:
@@ -211,7 +229,7 @@ class LocalCluster:
         """A new cluster records its feature level just after the first election. Raises LocalClusterError."""
         deadline = time.monotonic() + START_S
         with SyncClient(self.endpoints, tls=self.tls, timeout_s=1.0) as client:
-            for node_id in self._members:
+            for node_id in self._cells[0]:
                 while self._feature_level(client, node_id) < features.LATEST:
                     if time.monotonic() > deadline:
                         raise LocalClusterError(f"node {node_id} did not start\n{self._last_lines()}")
@@ -230,10 +248,16 @@ class LocalCluster:
         self._auth = LocalAuth(self._path, self._certificates)
         self._auth.provision(self.endpoints, timeout_s=START_S)
 
+    def _join_cells(self) -> None:
+        try:
+            join_cells(self._cells, self._admin_tls, timeout_s=START_S)
+        except KvraftError as error:
+            raise LocalClusterError(f"the cells did not join: {error}\n{self._last_lines()}") from error
+
     def _start_gateway(self, address: str) -> None:
         """Starts it and waits until it serves. Raises LocalClusterError."""
         self._gateway = start_gateway(
-            directory=self._path, members=self._members, address=address, tls=self.tls
+            directory=self._path, members=self._cells[0], address=address, tls=self.tls
         )
         deadline = time.monotonic() + START_S
         while not _serves(address):
@@ -259,6 +283,10 @@ class LocalCluster:
         except KvraftError:
             return False
         return status.role is Role.LEADER and status.applied_index > 0
+
+    @property
+    def _admin_tls(self) -> TlsFiles | None:
+        return self.tls if self._auth is None else self._auth.admin_tls
 
     @property
     def _path(self) -> Path:

@@ -14,6 +14,7 @@ import pytest
 import kvraft
 from tests.cli.served import serving
 from tests.cli.test_scripts import _commands
+from tests.cluster.cells import Cells
 from tests.cluster.harness import Cluster
 from tests.compat.releases import COMMITS, CURRENT, ROOT, Tree
 
@@ -37,6 +38,20 @@ def test_an_old_program_runs_on_every_library(tmp_path: Path, releases: dict[str
                 endpoints = ",".join(cluster.members[each].client_address for each in followers_first)
                 assert tree.python(HERE / "old_program.py", endpoints, version, *files).strip() == version
             await cluster.assert_equal_states()
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("entry", [0, 3], ids=["through cell 0", "through cell 3"])
+def test_an_old_program_runs_on_four_cells(tmp_path: Path, releases: dict[str, Tree], entry: int) -> None:
+    async def story() -> None:
+        async with Cells(tmp_path, cells=4, auth=True) as cells:
+            await cells.spread()
+            tls = cells[0].tls
+            files = [tls.ca_file, tls.cert_file, tls.key_file, cells[0].auth.service_token_file]
+            printed = releases["0.2.0"].python(HERE / "old_program.py", cells[entry].endpoints, "old", *files)
+            assert printed.strip() == "0.2.0"
+            await cells.settled()
 
     asyncio.run(story())
 

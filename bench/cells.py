@@ -1,0 +1,259 @@
+"""`make bench-cells`: the cost of sharding, and how capacity grows with the number of cells.
+
+One machine cannot run many cells at full speed. This therefore measures the CPU time per send, and the
+throughput with every node limited to the same small share of a core. Sends go in equal batches directly to
+the leader of the recipient's cell. One cell is an unsharded cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import statistics
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from dataclasses import dataclass
+
+import click
+import grpc.aio
+
+from bench import cpu_share
+from bench.kvraft_cluster import SENDER, leader_address, register
+from bench.load import PATIENCE_S, PAYLOAD_BYTES, machine
+from bench.processes import START_S, resident_bytes
+from kvraft.api.shards import shard_of
+from kvraft.client import Client, OutgoingMessage
+from kvraft.local.cells import Members, endpoints_of, join_cells, loopback_cells
+from kvraft.local.child_nodes import TemporaryDirectory, start_node
+from kvraft.v1 import message_pb2, message_pb2_grpc
+
+USERS = [f"user{number}" for number in range(2_048)]
+BATCH = 64
+BATCHES_IN_FLIGHT = 2
+"""Per cell, while throughput is measured."""
+ROUNDS = 5
+"""CPU per send is the median of these."""
+MOVING_USERS, MOVING_MESSAGES = 100, 2_000
+"""In the shard that moves: its share of a cluster with 100,000 users."""
+PAUSE_TARGET_MS, FLAT_TARGET, SCALING_TARGET = 250, 0.10, 3.4
+
+
+@dataclass(frozen=True, slots=True)
+class Running:
+    """The nodes of a cluster."""
+
+    cells: Sequence[Members]
+    pids: Sequence[int]
+
+    def cpu_s(self) -> float:
+        return sum(map(cpu_share.cpu_time_s, self.pids))
+
+
+@contextmanager
+def running(cells: int, nodes: int) -> Iterator[Running]:
+    """Runs a cluster whose shards are spread evenly."""
+    layout = loopback_cells(cells, nodes)
+    with TemporaryDirectory("kvraft-bench-") as directory:
+        processes = [
+            start_node(node_id=node_id, cluster_name="bench", cell=cell, directory=directory, members=members)
+            for cell, members in enumerate(layout)
+            for node_id in members
+        ]
+        try:
+            join_cells(layout, None, timeout_s=2 * START_S)
+            yield Running(layout, [process.pid for process in processes])
+        finally:
+            for process in processes:
+                process.kill()
+            for process in processes:
+                process.communicate()
+
+
+class Sender:
+    """Sends batches to the users of one cell."""
+
+    def __init__(self, channel: grpc.aio.Channel, users: Sequence[str]) -> None:
+        self._stub = message_pb2_grpc.MessageServiceStub(channel)
+        self._users = itertools.cycle(users)
+        self._numbers = itertools.count()
+        one = OutgoingMessage(sender_id=SENDER, to=users[0], payload=bytes(PAYLOAD_BYTES)).to_request()
+        self._batch = message_pb2.BatchSendMessagesRequest(requests=[one] * BATCH)
+
+    async def send(self) -> None:
+        """Sends one batch. Raises ClickException unless every message is accepted."""
+        batch = message_pb2.BatchSendMessagesRequest()
+        batch.CopyFrom(self._batch)
+        for each in batch.requests:
+            each.message.user_id, each.message.message_id = next(self._users), f"m{next(self._numbers)}"
+        results = (await self._stub.BatchSendMessages(batch, timeout=PATIENCE_S)).results
+        errors = [each.error.reason for each in results if each.HasField("error")]
+        if errors or len(results) != BATCH:
+            raise click.ClickException(
+                f"{len(results)} of {BATCH} sends were answered; errors: {set(errors)}"
+            )
+
+
+@asynccontextmanager
+async def senders_to(cluster: Running) -> AsyncIterator[list[Sender]]:
+    """Registers the users, and yields a sender for each cell."""
+    async with Client(endpoints_of(cluster.cells[0]), timeout_s=PATIENCE_S) as client:
+        await register(client, USERS)
+        shard_map = await client.cells.shard_map()
+    async with AsyncExitStack() as stack:
+        senders = []
+        for cell, members in enumerate(cluster.cells):
+            leader = await leader_address(endpoints_of(members).split(","))
+            channel = grpc.aio.insecure_channel(leader, options=[("grpc.enable_http_proxy", 0)])
+            users = [user for user in USERS if shard_map.cell_of(user) == cell]
+            senders.append(Sender(await stack.enter_async_context(channel), users))
+        yield senders
+
+
+async def _idle_cores(cluster: Running, seconds: float) -> float:
+    began_s, cpu_s = time.perf_counter(), cluster.cpu_s()
+    await asyncio.sleep(seconds)
+    return (cluster.cpu_s() - cpu_s) / (time.perf_counter() - began_s)
+
+
+async def _cpu_per_send_s(cluster: Running, senders: Sequence[Sender], seconds: float, idle: float) -> float:
+    """One batch is in flight at a time, so the load is the same for any number of cells."""
+    began_s, cpu_s, sends = time.perf_counter(), cluster.cpu_s(), 0
+    while time.perf_counter() - began_s < seconds:
+        for sender in senders:
+            await sender.send()
+            sends += BATCH
+    return (cluster.cpu_s() - cpu_s - idle * (time.perf_counter() - began_s)) / sends
+
+
+async def _sends_per_s(senders: Sequence[Sender], seconds: float) -> float:
+    start_s = time.perf_counter() + seconds / 4
+    end_s, sends = start_s + seconds, 0
+
+    async def loop(sender: Sender) -> None:
+        nonlocal sends
+        while time.perf_counter() < end_s:
+            await sender.send()
+            sends += BATCH * (start_s <= time.perf_counter() <= end_s)
+
+    await asyncio.gather(*map(loop, [*senders] * BATCHES_IN_FLIGHT))
+    return sends / seconds
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """The measurements of one cluster size."""
+
+    memory_bytes: int
+    idle_cores: float
+    cpu_per_send_s: float
+    sends_per_s: float = 0.0
+    limiter: str = ""
+
+
+async def _measure(cluster: Running, seconds: float, share: float | None, *, cgroups: bool) -> Row:
+    await asyncio.sleep(seconds / 4)  # the last move is cleaned up
+    idle = await _idle_cores(cluster, seconds / 2)
+    memory_bytes = sum(map(resident_bytes, cluster.pids))
+    async with senders_to(cluster) as senders:
+        costs = [await _cpu_per_send_s(cluster, senders, seconds / ROUNDS, idle) for _ in range(ROUNDS + 1)]
+        cost_s = statistics.median(costs[1:])
+        if share is None:
+            return Row(memory_bytes, idle, cost_s)
+        await asyncio.sleep(seconds / 4)  # the state is flushed
+        with cpu_share.limited(cluster.pids, share, cgroups=cgroups) as limiter:
+            return Row(memory_bytes, idle, cost_s, await _sends_per_s(senders, 2 * seconds), limiter)
+
+
+async def _pauses_s(cluster: Running, moves: int) -> list[float]:
+    """Moves one shard back and forth. Returns, for each move, the longest latency of a send to the shard."""
+    ids = (f"user{number}" for number in itertools.count())
+    users = list(itertools.islice((each for each in ids if shard_of(each) == 0), MOVING_USERS))
+    payload, pauses_s = bytes(PAYLOAD_BYTES), []
+    recipients = itertools.cycle(users)
+    async with Client(endpoints_of(cluster.cells[0]), timeout_s=PATIENCE_S) as client:
+
+        async def send() -> None:  # the key keeps the size of the queues constant
+            await client.messages.send(SENDER, to=next(recipients), payload=payload, collapse_key="probe")
+
+        async def move(destination: int) -> None:
+            await client.cells.move(0, destination)
+            await client.cells.wait_for_moves(PATIENCE_S)
+
+        await register(client, users)
+        for _ in range(MOVING_MESSAGES // MOVING_USERS):
+            await asyncio.gather(*(client.messages.send(SENDER, to=user, payload=payload) for user in users))
+        for number in range(moves):
+            moving, longest_s = asyncio.create_task(move((number + 1) % 2)), 0.0
+            while not moving.done():
+                began_s = time.perf_counter()
+                await send()
+                longest_s = max(longest_s, time.perf_counter() - began_s)
+            moving.result()
+            pauses_s.append(longest_s)
+    return sorted(pauses_s)
+
+
+def _verdict(*, is_met: bool) -> str:
+    return "met" if is_met else "MISSED"
+
+
+def _report(rows: dict[int, Row], share: float) -> None:
+    if 1 not in rows:
+        return
+    one = rows[1]
+    deviation = max((row.cpu_per_send_s / one.cpu_per_send_s - 1 for row in rows.values()), key=abs)
+    verdict = _verdict(is_met=abs(deviation) <= FLAT_TARGET)
+    click.echo(f"CPU per send differs from 1 cell by {deviation:+.1%} at most (target 10%: {verdict})")
+    if 4 in rows:
+        ratio = rows[4].sends_per_s / one.sends_per_s
+        click.echo(
+            f"with each node limited to {share:.0%} of a core by {one.limiter}: "
+            f"1 cell {one.sends_per_s:,.0f} sends/s, 4 cells {rows[4].sends_per_s:,.0f} sends/s, "
+            f"{ratio:.2f} x (target {SCALING_TARGET} x: {_verdict(is_met=ratio >= SCALING_TARGET)})"
+        )
+
+
+@click.command()
+@click.option("--cells", "sizes", multiple=True, default=(1, 2, 4, 8), type=click.IntRange(1, 16))
+@click.option("--nodes", default=3, show_default=True, type=click.IntRange(1, 5), help="Nodes per cell.")
+@click.option(
+    "--seconds", default=5.0, show_default=True, type=click.FloatRange(0.1), help="Per measurement."
+)
+@click.option("--moves", default=100, show_default=True, type=click.IntRange(0), help="Moves of one shard.")
+@click.option(
+    "--share", default=0.1, show_default=True, type=click.FloatRange(0.05, 1), help="Cores per node."
+)
+@click.option("--cgroups/--signals", default=True, help="How to limit CPU; signals if cgroups are read-only.")
+def main(
+    *, sizes: Sequence[int], nodes: int, seconds: float, moves: int, share: float, cgroups: bool
+) -> None:
+    """Measure move pauses, and CPU, throughput and memory by number of cells."""
+    click.echo(f"{machine()}; batches of {BATCH} sends of {PAYLOAD_BYTES} bytes")
+    click.echo("cells  nodes  idle RSS, MiB  per node  idle CPU, cores  CPU per send on all nodes, us")
+    rows = {}
+    for size in sizes:
+        with running(size, nodes) as cluster:
+            limit = share if size in (1, 4) else None
+            row = rows[size] = asyncio.run(_measure(cluster, seconds, limit, cgroups=cgroups))
+        mib, count = row.memory_bytes / 2**20, size * nodes
+        click.echo(
+            f"{size:5}  {count:5}  {mib:13,.0f}  {mib / count:8.1f}  {row.idle_cores:15.3f}  "
+            f"{row.cpu_per_send_s * 1e6:29.1f}"
+        )
+    _report(rows, share)
+    if moves:
+        with running(2, nodes) as cluster:
+            pauses_s = asyncio.run(_pauses_s(cluster, moves))
+        p50_ms, p99_ms, most_ms = (pauses_s[math.ceil(moves * rank) - 1] * 1e3 for rank in (0.5, 0.99, 1))
+        click.echo(
+            f"longest send in each of {moves} moves of a shard with {MOVING_USERS} users and "
+            f"{MOVING_MESSAGES:,} messages: p50 {p50_ms:,.0f} ms, p99 {p99_ms:,.0f} ms, "
+            f"max {most_ms:,.0f} ms "
+            f"(target {PAUSE_TARGET_MS} ms: {_verdict(is_met=p99_ms <= PAUSE_TARGET_MS)})"
+        )
+
+
+if __name__ == "__main__":
+    main()
