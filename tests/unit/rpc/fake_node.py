@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any, cast
 
 from sortedcontainers import SortedDict
@@ -17,6 +18,7 @@ from kvraft.machine.machine import BATCH_VERSION, AppliedGroup, Machine
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.keys import AUTH
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
+from kvraft.node.cells.cells import Cells
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
@@ -183,6 +185,9 @@ class FakeNode:
         """What every request meets after the last of these."""
         self.failures: list[BaseException] = []
         """What the node was told to fail with."""
+        self.replica: Any = self
+        self.applying = SimpleNamespace()
+        self.cells = Cells(self.replica)
 
     @property
     def revision(self) -> int:
