@@ -46,14 +46,15 @@ class ErasureList:
             lines = [line.strip() for line in text_files.stream_lines(file, str(self.path))]
         return [line.encode(errors="replace") for line in lines if line]
 
-    def note(self, entries: Iterable[admin_pb2.AuditEntry]) -> int:
+    def note(self, entries: Iterable[admin_pb2.AuditEntry], *, creates: bool = False) -> int:
         """Adds those erasures that are not in the list, and leaves out lines that are not whole, of which it
         returns the number. The list is written anew beside the old one, so a full disk leaves the old one;
-        should two nodes do it at a time, who comes first does it again."""
+        should two nodes do it at a time, who comes first does it again. `creates`: also write an empty
+        list."""
         before = self._lines() if self.path.exists() else []
         whole = [line for line in before if _is_whole(line)]
         lines = list(dict.fromkeys([*whole, *map(_line, entries)]))
-        if lines == before:
+        if lines == before and (not creates or self.path.exists()):
             return 0
         with open(self._part, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
             file.writelines(line + b"\n" for line in lines)

@@ -100,8 +100,9 @@ class ScheduledBackups:
         self._identity = identity
         self._settings = settings
         self.interval = settings.interval
-        suffix = f".cell{settings.cell}" if settings.cell else ""  # the cells of a cluster share its name
-        self._shelf = Shelf(settings.directory, identity.cluster_name + suffix)
+        # The cells of a cluster share its name. Only cell 0 can have backups, from before it was sharded.
+        self._cell_shelf = Shelf(settings.directory, f"{identity.cluster_name}.cell{settings.cell}")
+        self._shelf = self._cell_shelf if settings.cell else Shelf(settings.directory, identity.cluster_name)
         self._has_warned = False
         interval_s = settings.interval.total_seconds()
         self._look_s, self._work_ttl_s = min(LOOK_S, interval_s / 10), min(WORK_TTL_S, interval_s)
@@ -149,7 +150,7 @@ class ScheduledBackups:
 
     async def _back_up(self) -> None:
         """Makes a backup if one is due and no other node does."""
-        if self._settings.cell or shards.cell(self._node.state) is not None:
+        if self._is_sharded:
             if not self._has_warned:
                 self._has_warned = True
                 logger.error("a sharded cluster makes no scheduled backups: schedule `kvctl backup create`")
@@ -167,6 +168,10 @@ class ScheduledBackups:
                 await self._make()
             await self._renew(DONE, LEASE_TTL_MS_MAX / 1_000)
         await self._write(command_pb2.Command(revoke_lease={"lease_id": AT_WORK}))
+
+    @property
+    def _is_sharded(self) -> bool:
+        return bool(self._settings.cell) or shards.cell(self._node.state) is not None
 
     @property
     def _is_new_enough(self) -> bool:
@@ -222,11 +227,15 @@ class ScheduledBackups:
 
     async def _note_erasures(self) -> None:
         """Keeps the list of erased users beside the backups, which still have them, and hands it on."""
+        if self._is_sharded:
+            self._erasures = ErasureList(self._cell_shelf.erasures, self._identity.node_id)
         before = await asyncio.to_thread(self._erasures.version)
         with contextlib.closing(await self._node.moment()) as view:
             # One that is not as it was left may lack what this node has noted: another disk, or another node.
             after = self._noted if before == self._noted_in else 0
-            damaged = await asyncio.to_thread(self._erasures.note, audit.erasures_after(view, after))
+            entries = audit.erasures_after(view, after)
+            # A restore names the list of every cell, so that a missing one is noticed.
+            damaged = await asyncio.to_thread(self._erasures.note, entries, creates=self._is_sharded)
             noted = read_revision(view)
         if damaged:
             logger.warning("skipped truncated lines in the erasure list", lines=damaged)

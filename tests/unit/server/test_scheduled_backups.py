@@ -88,9 +88,11 @@ def test_cell_0_of_a_sharded_cluster_makes_none_but_keeps_the_erasure_list(tmp_p
     async def story() -> None:
         at = Story(tmp_path)
         await at.write(command_pb2.Command(cell={"join": {"secret": b"secret"}}))
+        await at.backups.look()
+        assert (at.files, at.backups.done) == (["chat.cell0-erasures.jsonl"], None)
         await at.erase("eve")
         await at.backups.look()
-        assert (at.files, at.backups.done) == (["chat-erasures.jsonl"], None)
+        assert "erase-user" in (at.folder / at.files[0]).read_text()
 
     asyncio.run(story())
 
