@@ -335,9 +335,7 @@ class Reason(ReasonRow):
     # --- media ----------------------------------------------------------------------------------
 
     MEDIA_NOT_FOUND = _row("NOT_FOUND", "the file does not exist or is not shared with this user", number=150)
-    MEDIA_ID_REUSED = _row(
-        "ALREADY_EXISTS", "the media ID is in use for another file", "use a new ID", number=151
-    )
+    MEDIA_ID_REUSED = _row("ALREADY_EXISTS", "another file has this media ID", "use a new ID", number=151)
     MEDIA_QUOTA_EXCEEDED = _row(
         "RESOURCE_EXHAUSTED",
         f"the user's files would exceed the media quota or the limit of {limits.MEDIA_FILES_MAX:,} files",
@@ -349,18 +347,13 @@ class Reason(ReasonRow):
     )
     MEDIA_REF_MISMATCH = _row("INVALID_ARGUMENT", "`message.media` has a wrong size or SHA-256", number=154)
     TOO_MANY_MEDIA_REFERENCES = _row(
-        "RESOURCE_EXHAUSTED",
-        f"limit of {limits.MEDIA_REFERENCES_MAX:,} messages per file reached",
-        "upload a copy",
-        number=155,
+        "RESOURCE_EXHAUSTED", "too many messages reference the file", "upload a copy", number=155
     )
     MEDIA_TOO_LARGE = _row("INVALID_ARGUMENT", "the file exceeds the node's `media_file_bytes_max`")
     MEDIA_SIZE_MISMATCH = _row("INVALID_ARGUMENT", "the content is shorter or longer than declared")
     MEDIA_CHECKSUM_MISMATCH = _row("INVALID_ARGUMENT", "the content does not match the declared SHA-256")
     MEDIA_LOST = _row(
-        "FAILED_PRECONDITION",
-        "the file's content is missing from the media store or damaged",
-        "restore the media store, or delete the file and upload it again",
+        "FAILED_PRECONDITION", "the content is missing or damaged", "restore the media store, or upload again"
     )
     MEDIA_STORE_UNAVAILABLE = _row(
         "UNAVAILABLE",
@@ -370,9 +363,7 @@ class Reason(ReasonRow):
         retry_after_ms=1_000,
     )
     MEDIA_STORE_MISCONFIGURED = _row(
-        "FAILED_PRECONDITION",
-        "this node has no media store, or one that the cluster does not own",
-        "see docs/operating/media-store.md",
+        "FAILED_PRECONDITION", "the node lacks the cluster's media store", "see docs/operating/media-store.md"
     )
 
     # --- rights ---------------------------------------------------------------------------------
@@ -440,9 +431,8 @@ class Reason(ReasonRow):
     )
     QUEUE_FULL = _row(
         "RESOURCE_EXHAUSTED",
-        f"all recipient queues are full "
-        f"({limits.QUEUE_MESSAGES_MAX:,} messages or {limits.QUEUE_BYTES_MAX >> 20} MiB "
-        "each)",
+        f"all recipient queues are full ({limits.QUEUE_MESSAGES_MAX:,} messages or "
+        f"{limits.QUEUE_BYTES_MAX >> 20} MiB each)",
         "retry after the recipient has acknowledged messages",
         number=51,
     )
@@ -472,19 +462,11 @@ class Reason(ReasonRow):
     # --- sharding -------------------------------------------------------------------------------
 
     SHARD_MOVED = _row("UNAVAILABLE", "another cell owns the data", "retry", action="repeat", number=100)
-    SHARD_MOVING = _row(
-        "UNAVAILABLE", "the data is moving to another cell", "retry", action="repeat", number=101
-    )
+    SHARD_MOVING = _row("UNAVAILABLE", "the shard is moving", "retry", action="repeat", number=101)
     OUTBOX_FULL = _row(
-        "RESOURCE_EXHAUSTED",
-        "too many effects are waiting for another shard, whose cell is slow or down",
-        "retry later",
-        number=102,
-        retry_after_ms=1_000,
+        "RESOURCE_EXHAUSTED", "the outbox for another cell is full", "retry", number=102, retry_after_ms=1_000
     )
-    CELL_CHANGE_REFUSED = _row(
-        "FAILED_PRECONDITION", "the change to the cells or shards is unsafe", number=103
-    )
+    CELL_CHANGE_REFUSED = _row("FAILED_PRECONDITION", "the change of cells or shards is unsafe", number=103)
 
     # --- said by the client library -------------------------------------------------------------
 

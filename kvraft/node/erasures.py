@@ -19,6 +19,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from kvraft.machine import erased_answers
+from kvraft.machine.cells import residue
 from kvraft.machine.users import audit
 from kvraft.storage.interfaces import StateReader, StateStore
 
@@ -53,6 +54,9 @@ class Erasures:
         self._first_ms = None
         for entry in audit.erasures_after(state, state.cleaned.revision):
             self.applied(entry.revision, entry.time.ToMilliseconds())
+        revision, clock_ms = residue.latest(state)
+        if revision > max(state.cleaned.revision, 0 if self._first_ms is None else self._last_revision):
+            self.applied(revision, clock_ms)
 
     def applied(self, revision: int, clock_ms: int) -> None:
         """Notes that a user was erased."""
@@ -78,4 +82,5 @@ def cleanable_revision(state: StateReader, revision: int) -> int:
     """Returns the revision up to which a copy of the state, which is at `revision`, holds nothing of what was
     erased: answers from before a later erasure may tell of what it erased."""
     erased_before = erased_answers.erased_before(state)
-    return revision if next(audit.erasures_after(state, erased_before), None) is None else erased_before
+    has_later = next(audit.erasures_after(state, erased_before), None) is not None
+    return erased_before if has_later or residue.latest(state)[0] > erased_before else revision

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from pathlib import Path
 
 import pytest
@@ -101,6 +102,29 @@ async def _conversations(cells: Cells, client, ann: str, ben: str, cat: str) -> 
     assert await unread(cat) == [0]
     assert [each.user_id for each in (await client.push.lease(wait_s=10)).entries] == [ben]
     await _assert_consistent(cells)
+
+
+def test_a_former_owner_removes_a_user_from_its_files_even_after_a_restart(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with Cells(tmp_path, flags=["--erasure-delay-ms=3000"]) as cells, cells.client() as client:
+
+            async def is_gone() -> bool:
+                try:
+                    files = (each for each in cells[0].data_directory(1).rglob("*") if each.is_file())
+                    return not any(b"her old phone" in each.read_bytes() for each in files)
+                except FileNotFoundError:  # being replaced
+                    return False
+
+            await client.sessions.register_device("ann", "phone", label="her old phone")
+            await cells.move("ann", 1)
+            await cells.settled()
+            cells[0].signal(1, signal.SIGTERM)  # flushes the state, so that nothing is replayed
+            await cells[0].ended(1)
+            assert not await is_gone()
+            cells[0].start(1)
+            await eventually(is_gone, "cell 0 rewrites its files")
+
+    asyncio.run(story())
 
 
 def test_history_edits_push_and_media_work_across_cells_and_moves(tmp_path: Path) -> None:

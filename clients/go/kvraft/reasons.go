@@ -191,7 +191,7 @@ const TooManyGroups Reason = "TOO_MANY_GROUPS"
 // MediaNotFound: the file does not exist or is not shared with this user.
 const MediaNotFound Reason = "MEDIA_NOT_FOUND"
 
-// MediaIdReused: the media ID is in use for another file.
+// MediaIdReused: another file has this media ID.
 const MediaIdReused Reason = "MEDIA_ID_REUSED"
 
 // MediaQuotaExceeded: the user's files would exceed the media quota or the limit of 10,000 files.
@@ -203,7 +203,7 @@ const MediaUploadAborted Reason = "MEDIA_UPLOAD_ABORTED"
 // MediaRefMismatch: `message.media` has a wrong size or SHA-256.
 const MediaRefMismatch Reason = "MEDIA_REF_MISMATCH"
 
-// TooManyMediaReferences: limit of 1,000 messages per file reached.
+// TooManyMediaReferences: too many messages reference the file.
 const TooManyMediaReferences Reason = "TOO_MANY_MEDIA_REFERENCES"
 
 // MediaTooLarge: the file exceeds the node's `media_file_bytes_max`.
@@ -215,13 +215,13 @@ const MediaSizeMismatch Reason = "MEDIA_SIZE_MISMATCH"
 // MediaChecksumMismatch: the content does not match the declared SHA-256.
 const MediaChecksumMismatch Reason = "MEDIA_CHECKSUM_MISMATCH"
 
-// MediaLost: the file's content is missing from the media store or damaged.
+// MediaLost: the content is missing or damaged.
 const MediaLost Reason = "MEDIA_LOST"
 
 // MediaStoreUnavailable: the media store cannot be reached or has refused a request.
 const MediaStoreUnavailable Reason = "MEDIA_STORE_UNAVAILABLE"
 
-// MediaStoreMisconfigured: this node has no media store, or one that the cluster does not own.
+// MediaStoreMisconfigured: the node lacks the cluster's media store.
 const MediaStoreMisconfigured Reason = "MEDIA_STORE_MISCONFIGURED"
 
 // CredentialsMissing: the request has no credentials.
@@ -281,6 +281,18 @@ const DeviceListStale Reason = "DEVICE_LIST_STALE"
 // ConversationNotFound: the user has no history in this conversation.
 const ConversationNotFound Reason = "CONVERSATION_NOT_FOUND"
 
+// ShardMoved: another cell owns the data.
+const ShardMoved Reason = "SHARD_MOVED"
+
+// ShardMoving: the shard is moving.
+const ShardMoving Reason = "SHARD_MOVING"
+
+// OutboxFull: the outbox for another cell is full.
+const OutboxFull Reason = "OUTBOX_FULL"
+
+// CellChangeRefused: the change of cells or shards is unsafe.
+const CellChangeRefused Reason = "CELL_CHANGE_REFUSED"
+
 // ConnectFailed: the node could not be reached.
 const ConnectFailed Reason = "CONNECT_FAILED"
 
@@ -293,7 +305,7 @@ const MessageTooLarge Reason = "MESSAGE_TOO_LARGE"
 // repeats tells whether a call that failed so may succeed if it is made again.
 func (reason Reason) repeats() bool {
 	switch reason {
-	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, RightsChanged, CallerChanged, ConnectFailed, ConnectionLost:
+	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
 		return true
 	}
 	return false

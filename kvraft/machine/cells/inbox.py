@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
 from kvraft.machine import work
-from kvraft.machine.cells import copies, shards
+from kvraft.machine.cells import copies, residue, shards
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users import (
@@ -110,6 +110,7 @@ def _left(space: UserSpace, effect: Effect) -> None:
 
 def _erased(space: UserSpace, effect: Effect) -> Iterator[int]:
     member = effect.erased
+    residue.note(space)
     return membership_events.remove_erased(space, member.user_id, effect.owner_ids[0], member.join_revision)
 
 

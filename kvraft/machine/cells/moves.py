@@ -16,7 +16,7 @@ from kvraft.api.digest import MASK, row_hash
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import MoveRow, ShardCommand
 from kvraft.machine import sweeps
-from kvraft.machine.cells import indexes, shards
+from kvraft.machine.cells import indexes, residue, shards
 from kvraft.machine.cells.directory import refused, shards_of
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
@@ -209,7 +209,7 @@ def _sweep(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     if work >= SWEEP_WORK_MAX:
         row.sweep_key = doomed[-1][0]
         return _store(space, row, row.phase)
-    space.touched.erased = space.revision  # these users may be erased in their new cell
+    residue.note(space)  # these users may be erased in their new cell
     return _end(space, row, shards.ABSENT)
 
 

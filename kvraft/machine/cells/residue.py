@@ -1,0 +1,27 @@
+"""Rows that this cell deleted for a user whom another cell erases, or may erase.
+
+Their bytes must leave this cell's files as after an erasure of its own (`kvraft.node.erasures`). The audit
+log has no entry for them, so one row records the latest such deletion.
+"""
+
+from __future__ import annotations
+
+import struct
+
+from kvraft.machine.cells import shards
+from kvraft.machine.users.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+
+_ROW = struct.Struct(">QQ")
+
+
+def note(space: UserSpace) -> None:
+    """Records that the current command has deleted such rows."""
+    space.touched.erased = space.revision
+    space.put(shards.RESIDUE, _ROW.pack(space.revision, space.clock_ms), space.get(shards.RESIDUE))
+
+
+def latest(state: StateReader) -> tuple[int, int]:
+    """Returns the revision and replicated time of the latest deletion, or zeros."""
+    revision, clock_ms = _ROW.unpack(state.get(shards.RESIDUE) or bytes(_ROW.size))
+    return revision, clock_ms
