@@ -5,6 +5,7 @@ router        sends each command to the cell that owns it
 remote_rows   reads rows of other cells
 endpoint      serves the calls of other cells
 host          what the leader's tasks need from their node; the simulator has its own
+local_node    what this package needs from its node
 leading       runs the leader's tasks
 mover         drives moves
 courier       delivers the cross-shard outbox

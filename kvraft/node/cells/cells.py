@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -24,15 +24,13 @@ from kvraft.machine.users.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.cells import host, router
 from kvraft.node.cells.endpoint import Endpoint
+from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.proposals import OnAnswer
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
-
-if TYPE_CHECKING:
-    from kvraft.node.node import Node
 
 T = TypeVar("T")
 _RETRY_S = 0.05
@@ -62,11 +60,11 @@ class Cells:
     links: Links
     """Set by the server before the node serves."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: LocalNode) -> None:
         self._node = node
         self.cell_id = 0
         """As configured."""
-        self.endpoint = Endpoint(node, self, AddressBook(Configuration(), {}))
+        self.endpoint = Endpoint(node, lambda: self.cell_id, AddressBook(Configuration(), {}))
         self.freeze_seconds = Histogram(REQUEST_SECONDS)
         self.proxied = Counter[str]()
         """Calls to other cells for clients, by kind."""

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest, ReadRowsResponse
 from kvraft.machine.cells import moves, outbox
 from kvraft.machine.results import Answer
 from kvraft.node.cells import remote_rows
+from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.initial_members import AddressBook
-
-if TYPE_CHECKING:
-    from kvraft.node.cells.cells import Cells
-    from kvraft.node.node import Node
 
 CHANNELS_COUNTED_MAX = 10_000
 
@@ -23,9 +20,9 @@ CHANNELS_COUNTED_MAX = 10_000
 class Endpoint:
     """Every method raises RequestError."""
 
-    def __init__(self, node: Node, cells: Cells, address_book: AddressBook) -> None:
+    def __init__(self, node: LocalNode, cell_id: Callable[[], int], address_book: AddressBook) -> None:
         self._node = node
-        self._cells = cells
+        self._cell_id = cell_id
         self.address_book = address_book
 
     @property
@@ -62,9 +59,9 @@ class Endpoint:
     async def describe(self) -> DescribeResponse:
         """Returns this cell's status."""
         await self._fresh()
-        node, response = self._node, DescribeResponse(joined=self._cells.is_sharded)
+        node, response = self._node, DescribeResponse(joined=self._node.replica.machine.shards is not None)
         status, state = response.status, node.state
-        status.cell.cell_id = self._cells.cell_id
+        status.cell.cell_id = self._cell_id()
         for member in node.members.records:
             addresses = self.address_book.addresses_of(member)
             status.cell.members.add(

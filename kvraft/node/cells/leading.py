@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 import structlog
 
@@ -14,7 +14,7 @@ from kvraft.api.errors import RequestError
 from kvraft.node.cells import mover, replicator
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.courier import Courier
-from kvraft.node.serving import Serving
+from kvraft.node.cells.local_node import LocalNode
 from kvraft.v1.cell_pb2 import CELL_STATE_REMOVED
 
 LOOK_S = 0.25
@@ -27,7 +27,13 @@ Step = Callable[[], Awaitable[bool]]
 """Does some work, and returns whether more may be ready. Raises RequestError."""
 
 
-async def run(node: Serving) -> None:
+class CellNode(LocalNode, Protocol):
+    """A node with its `Cells`."""
+
+    cells: Cells
+
+
+async def run(node: CellNode) -> None:
     """Runs until it is cancelled. Raises what stops the node."""
     cells = node.cells
     tasks: dict[tuple[int, str], asyncio.Task[None]] = {}
