@@ -51,11 +51,12 @@ class Erasures:
 
     def begin(self, state: StateStore) -> None:
         """Begins with a state as it is, and what is known of its files."""
-        self._first_ms = None
-        for entry in audit.erasures_after(state, state.cleaned.revision):
+        self._first_ms, last_revision = None, state.cleaned.revision
+        for entry in audit.erasures_after(state, last_revision):
             self.applied(entry.revision, entry.time.ToMilliseconds())
+            last_revision = entry.revision
         revision, clock_ms = residue.latest(state)
-        if revision > max(state.cleaned.revision, 0 if self._first_ms is None else self._last_revision):
+        if revision > last_revision:
             self.applied(revision, clock_ms)
 
     def applied(self, revision: int, clock_ms: int) -> None:

@@ -55,7 +55,7 @@ async def run(node: CellNode) -> None:
 
 
 def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]]:
-    tasks = {
+    tasks: dict[str, Callable[[str], Coroutine[Any, Any, None]]] = {
         "moving shards out": partial(_repeat, cells, partial(mover.send_shards, cells), None),
         "moving shards in": partial(_repeat, cells, partial(mover.clean_up, cells), None),
         "checking leases": partial(_repeat, cells, replicator.LeaseWatch(cells).poll, LEASES_S),
