@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-import statistics
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
@@ -33,8 +32,6 @@ USERS = [f"user{number}" for number in range(2_048)]
 BATCH = 64
 BATCHES_IN_FLIGHT = 2
 """Per cell, while throughput is measured."""
-ROUNDS = 5
-"""CPU per send is the median of these."""
 MOVING_USERS, MOVING_MESSAGES = 100, 2_000
 """In the shard that moves: its share of a cluster with 100,000 users."""
 PAUSE_TARGET_MS, FLAT_TARGET, SCALING_TARGET = 250, 0.10, 3.4
@@ -157,8 +154,8 @@ async def _measure(cluster: Running, seconds: float, share: float | None, *, cgr
     idle = await _idle_cores(cluster, seconds / 2)
     memory_bytes = sum(map(resident_bytes, cluster.pids))
     async with senders_to(cluster) as senders:
-        costs = [await _cpu_per_send_s(cluster, senders, seconds / ROUNDS, idle) for _ in range(ROUNDS + 1)]
-        cost_s = statistics.median(costs[1:])
+        await _cpu_per_send_s(cluster, senders, seconds / 2, idle)  # warm-up
+        cost_s = await _cpu_per_send_s(cluster, senders, seconds, idle)
         if share is None:
             return Row(memory_bytes, idle, cost_s)
         await asyncio.sleep(seconds / 4)  # the state is flushed

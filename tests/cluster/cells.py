@@ -98,9 +98,9 @@ class Cells:
     def peer_addresses(self, cell_id: int) -> list[str]:
         return [member.peer_address for member in self[cell_id].members.values()]
 
-    async def start(self, cell_id: int, *flags: str) -> Cluster:
-        """Starts a further cell, without adding it."""
-        cluster = self._configure(cell_id, *flags)
+    async def start(self, cell_id: int, *flags: str, nodes: int = 0) -> Cluster:
+        """Starts a further cell, without adding it. It may have fewer `nodes` than the others."""
+        cluster = self._configure(cell_id, *flags, nodes=nodes)
         await self._enter(cluster)
         return cluster
 
@@ -202,9 +202,9 @@ class Cells:
         for cluster in self:
             await cluster.assert_equal_states()
 
-    def _configure(self, cell_id: int, *flags: str) -> Cluster:
+    def _configure(self, cell_id: int, *flags: str, nodes: int = 0) -> Cluster:
         all_flags = [*self._flags, f"--cell={cell_id}", *flags]
-        cluster = _FurtherCell(self.directory / f"cell{cell_id}", nodes=self._nodes, flags=all_flags)
+        cluster = _FurtherCell(self.directory / f"cell{cell_id}", nodes=nodes or self._nodes, flags=all_flags)
         cluster.certificates, cluster.auth = self[0].certificates, self[0].auth
         self.clusters[cell_id] = cluster
         return cluster

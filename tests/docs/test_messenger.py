@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import base64
 import sys
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +14,9 @@ import pytest
 
 from bench.processes import running
 from kvraft.local.ports import free_ports
+from tests.cluster.cells import Cells
 from tests.cluster.fronts import bearer
-from tests.cluster.harness import eventually
+from tests.cluster.harness import Cluster, eventually
 from tests.docs.blocks import ROOT
 from tests.docs.messenger import NEEDS_CHROMIUM, SERVER, Browser, Device, Site, expect, secured_cluster
 
@@ -262,9 +264,23 @@ class Story:
         await expect(bob.subtitle).to_have_text("last seen recently")
 
 
-def test_three_users_use_everything_through_a_leader_kill(tmp_path: Path) -> None:
+@asynccontextmanager
+async def four_cells(directory: Path) -> AsyncIterator[Cluster]:
+    """Yields cell 0, whose leader the story kills. Each user is in another cell."""
+    async with Cells(directory, cells=1, nodes=3, auth=True) as cells:
+        for cell_id in (1, 2, 3):
+            await cells.start(cell_id, nodes=1)
+            await cells.add(cell_id)
+        await cells.spread()
+        for cell_id, user in enumerate(("ann", "bob", "cid")):
+            await cells.move(user, cell_id)
+        yield cells[0]
+
+
+@pytest.mark.parametrize("start", [secured_cluster, four_cells])
+def test_three_users_use_everything_through_a_leader_kill(tmp_path: Path, start: Any) -> None:
     async def main() -> None:
-        async with secured_cluster(tmp_path / "cluster") as cluster, AsyncExitStack() as stack:
+        async with start(tmp_path / "cluster") as cluster, AsyncExitStack() as stack:
             site = Site(cluster, tmp_path, stack)
             site.start_on_two_origins()
             await site.start_browser()
