@@ -13,6 +13,7 @@ from itertools import islice
 from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import work
+from kvraft.machine.cells import shards
 from kvraft.machine.users import history_rows, keys, queues, timers
 from kvraft.machine.users.history_rows import ENTRY, GROUP, MESSAGE, SILENT, SPAN, TIMER, Place, Thread
 from kvraft.machine.users.space import UserSpace
@@ -115,6 +116,9 @@ def _limits_of(space: UserSpace, place: Place) -> Limits:
 
 def _trim_view(space: UserSpace, place: Place, view: Thread) -> int:
     """Deletes the spans whose entries are gone. Returns when to check again, or 0 if no span is left."""
+    log_shard = shards.of_row(place.log().thread()) or 0
+    if space.shards is not None and space.shards[log_shard] not in shards.SERVED:
+        return space.clock_ms + VIEW_CHECK_MS  # the log is in another cell, and may still have its entries
     log = space.get(place.log().thread())
     floor = view.last_revision if log is None else history_rows.decode_thread(log).floor_revision()
     spans = list(islice(space.state.scan(*place.between(SPAN, 0, floor)), _ROWS_AT_ONCE))
