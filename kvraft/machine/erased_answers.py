@@ -12,6 +12,7 @@ import struct
 from kvraft.api.reasons import Reason
 from kvraft.machine import keys, sweeps
 from kvraft.machine.answers import encode_answer, tells_of_users
+from kvraft.machine.cells import shards
 from kvraft.machine.clients import FINGERPRINT_BYTES, Clients
 from kvraft.machine.results import Answer, Failed
 from kvraft.storage.interfaces import StateReader, StateTransaction
@@ -28,15 +29,22 @@ def erased_before(state: StateReader) -> int:
     return _progress(state)[0]
 
 
+def is_paused(state: StateReader) -> bool:
+    """Returns whether `erase` must wait: the answers of a frozen shard cannot change, and it may stay here."""
+    return shards.FROZEN in (state.get(shards.TABLE) or b"")
+
+
 def erase(state: StateTransaction, clients: Clients, before: int) -> int:
     """Takes out what was answered about users before a revision, as much as may be done at once; how much
     work it was."""
+    if is_paused(state):
+        return 0
     done, wanted, place = _progress(state)
     if not place:
         if before <= done:
             return 0
         wanted, place = before, keys.ANSWERS[0]
-    left = state.scan(place, keys.ANSWERS[1])
+    left = shards.served(state).scan(place, keys.ANSWERS[1])
     rows, work = sweeps.take(left, WORK_MAX)
     is_over = next(left, None) is None
     for row_key, row in rows:
@@ -44,7 +52,10 @@ def erase(state: StateTransaction, clients: Clients, before: int) -> int:
         revision = tells_of_users(stored, wanted)
         if revision is not None:
             instead = encode_answer(Answer(revision, Failed(Reason.ANSWER_ERASED)))
-            clients.replace_answer(row_key, row, fingerprint + instead)
+            if row_key.startswith(shards.ANSWERS):
+                state.put(row_key, fingerprint + instead, row)  # where a move tracks it
+            else:
+                clients.replace_answer(row_key, row, fingerprint + instead)
     if is_over:
         progress = _PROGRESS.pack(wanted, wanted)
     else:

@@ -70,7 +70,8 @@ class Erasures:
         `time_ms`: replicated time."""
         if self._first_ms is None or time_ms < self._first_ms + self._delay_ms:
             return 0
-        return 0 if erased_answers.erased_before(state) >= self._last_revision else self._last_revision
+        is_done = erased_answers.erased_before(state) >= self._last_revision
+        return 0 if is_done or erased_answers.is_paused(state) else self._last_revision
 
     def are_due(self, state: StateReader, time_ms: int) -> bool:
         """Returns whether to begin now."""

@@ -186,6 +186,7 @@ def _verify(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
 
 def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     space.advance_to(row.seal.revision + 1)
+    residue.note(space)  # the imported rows and answers may be of a user whom the source has just erased
     floor = space.get(shards.SEQUENCE_FLOOR)
     if row.seal.sequence_floor > int.from_bytes(floor or b""):
         space.put(shards.SEQUENCE_FLOOR, row.seal.sequence_floor.to_bytes(8), floor)
