@@ -166,6 +166,11 @@ golden: install ## Record this version's data for compatibility tests; run befor
 sim: install ## Run the simulator: SEEDS=1..300 for a range, SEED=7 to trace one run, SEED='7 15' for 15 s of faults
 	@$(BIN)/python -m tests.sim $(or $(SEED),$(SEEDS))
 
+.PHONY: sim-cells
+sim-cells: SEEDS = 1..500
+sim-cells: install ## Run the simulator of a sharded cluster: SEEDS=1..500 for a range, SEED=7 to trace one run
+	@$(BIN)/python -m tests.sim.cells $(or $(SEED),$(SEEDS))
+
 .PHONY: mutants
 mutants: install ## Inject known bugs and check that the simulator detects each
 	@$(BIN)/python -m tests.sim.mutants

@@ -46,8 +46,9 @@ async def run(node: CellNode) -> None:
                     task.result()
                 if key not in wanted:
                     tasks.pop(key).cancel()
-            for key in wanted.keys() - tasks.keys():
-                tasks[key] = asyncio.create_task(wanted[key](key[1]))
+            for key, make in wanted.items():
+                if key not in tasks:
+                    tasks[key] = asyncio.create_task(make(key[1]))
             await asyncio.sleep(LOOK_S if cells.is_sharded or cells.cell_id else 2 * LOOK_S)
     finally:
         for task in tasks.values():

@@ -1,0 +1,47 @@
+"""python -m tests.sim.cells SEED         one run, with its trace
+python -m tests.sim.cells FIRST..LAST  many runs, in two processes, with what happened in them"""
+
+from __future__ import annotations
+
+import multiprocessing
+import sys
+import time
+import traceback
+from collections import Counter
+
+from tests.sim.cells.simulation import run
+
+PROCESSES = 2
+
+
+def _summary(seed: int) -> tuple[Counter[str], str]:
+    result = run(seed)
+    failure = " ".join(repr(result.failure).split())
+    return result.events, f"seed {seed} failed: {failure[:500]}" if result.failure else ""
+
+
+def main(arguments: list[str]) -> int:
+    """Returns 0 if no run failed."""
+    if len(arguments) != 1:
+        print(__doc__, file=sys.stderr)
+        return 2
+    first, _, last = arguments[0].partition("..")
+    if not last:
+        if failure := run(int(first), print).failure:
+            traceback.print_exception(failure)
+        return 1 if failure else 0
+    seeds, events, failed, started = range(int(first), int(last) + 1), Counter(), 0, time.monotonic()
+    with multiprocessing.Pool(PROCESSES) as pool:
+        for counted, failure in pool.imap(_summary, seeds):
+            events += counted
+            if failure:
+                failed += 1
+                print(failure, flush=True)
+    for event, count in events.most_common():
+        print(f"{count:>10,}  {event}")
+    print(f"{len(seeds)} runs in {time.monotonic() - started:.0f} s, {failed} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

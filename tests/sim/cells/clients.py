@@ -1,0 +1,120 @@
+"""Clients that write and read through any node, and retry at any other."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.users import queues, sessions
+from tests.sim.cells.cluster import World
+from tests.sim.cells.mail import Mail, parts_of
+from tests.sim.cells.workload import DEVICES, STEADY, Workload
+from tests.sim.history import Violation
+
+WRITES_PER_S, READS_PER_S = 25, 10
+_DEADLINE_S = 6.0
+
+
+class Clients:
+    """Writes are concurrent. Most have a request ID or an idempotency key, and are retried."""
+
+    def __init__(self, world: World, mail: Mail) -> None:
+        self._world, self._chance, self._mail = world, world.chance, mail
+        self._workload = Workload(world.chance)
+        self._client_ids: list[int] = []
+        self._sequence = 0
+        self.in_flight = 0
+
+    async def set_up(self) -> None:
+        await self.write(self._workload.setup())
+        await self.register()
+
+    async def register(self) -> None:
+        self._sequence += 1
+        command = Command(register_client={}, idempotency_key=b"%16d" % self._sequence)
+        while isinstance(answer := await self._attempt(command), RequestError):
+            await asyncio.sleep(0.1)
+        self._client_ids.append(answer.result.client_id)
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(self._chance.expovariate(WRITES_PER_S + READS_PER_S))
+            is_read = self._chance.random() < READS_PER_S / (WRITES_PER_S + READS_PER_S)
+            self._world.spawn(self._read() if is_read else self.write(self._workload.next()))
+
+    async def write(self, parts: list[Command]) -> None:
+        chance, command = self._chance, Command()
+        if len(parts) > 1:
+            command.list.commands.extend(parts)
+        else:
+            command.CopyFrom(parts[0])
+        self._sequence += 1
+        has_id = chance.random() < 0.85
+        if has_id and self._client_ids and chance.random() < 0.5:
+            command.client_id, command.sequence = chance.choice(self._client_ids), self._sequence
+        elif has_id:
+            command.idempotency_key = b"%16d" % self._sequence
+        self.in_flight += 1
+        in_doubt = set()
+        while True:
+            outcomes = _outcomes(await self._attempt(command), len(parts))
+            in_doubt.update(at for at, each in enumerate(outcomes) if each == "unknown")
+            for at, (part, outcome) in enumerate(zip(parts, outcomes, strict=True)):
+                if isinstance(outcome, Answer):
+                    self._mail.returned(part, outcome)
+                    self._workload.note(part, outcome)
+                    in_doubt.add(at)
+            is_answered = all(isinstance(each, Answer) for each in outcomes)
+            if not has_id or chance.random() < (0.85 if is_answered else 0.1):
+                break
+            self._world.note("retry after a response" if is_answered else "retry after an error")
+            await asyncio.sleep(chance.uniform(0, 1))
+        for at, part in enumerate(parts):
+            if at not in in_doubt:
+                self._mail.refused(part)
+        self.in_flight -= 1
+
+    async def _attempt(self, command: Command) -> Answer | RequestError:
+        done = self._world.loop.create_future()
+        self._world.any_node().write(
+            command.SerializeToString(), lambda each: done.done() or done.set_result(each)
+        )
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_DEADLINE_S):
+                return await done
+        return errors.outcome_unknown("the node was killed")
+
+    async def _read(self) -> None:
+        """Reads a queue and its session linearizably."""
+        node, device = self._world.any_node(), self._chance.choice(DEVICES)
+        least = self._mail.last_seqs.get(device, 0)
+        with suppress(RequestError):
+            await node.fresh()
+            queue, session = await node.cells.read(
+                lambda state: (queues.find(state, *device), sessions.find(state, *device))
+            )
+            if device[0] in STEADY and queue.next_seq <= least:
+                raise Violation(f"1: a read of {device} ends at {queue.next_seq - 1}, before message {least}")
+            self._world.note("read")
+            self._workload.note_queue(device, queue.next_seq - 1, session.epoch if session else 0)
+
+
+def _outcomes(answer: Answer | RequestError, count: int) -> list[Answer | str]:
+    """Returns the result of each command or, if it may be retried, whether it was applied."""
+    if isinstance(answer, RequestError):
+        return [answer.applied] * count
+    if count > 1 and not isinstance(answer.result, ListResult):
+        if answer.result.reason is not Reason.ANSWER_ERASED:
+            raise Violation(f"5: a list was answered with {answer}")
+        return [answer] * count
+    return [each.result.reason.applied if _is_transient(each) else each for each in parts_of(answer)]
+
+
+def _is_transient(answer: Answer) -> bool:
+    names = "NO_LEADER", "NO_SPACE", "OUTCOME_UNKNOWN", "SHARD_MOVED", "SHARD_MOVING"
+    return isinstance(answer.result, Failed) and answer.result.reason.name in names

@@ -1,0 +1,85 @@
+"""Calls between cells. A request outlives its caller, so those of a killed driver may arrive much later."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.machine.results import Answer
+from kvraft.node.cells.router import has_moved
+from kvraft.peers import cell_answers
+
+TIMEOUT_S = 0.6
+
+
+class Links:
+    """Implements `kvraft.node.cells.cells.Links` for one node."""
+
+    def __init__(self, world) -> None:
+        self._world = world
+        self._failing_since_s: dict[int, float] = {}
+
+    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool) -> Answer:
+        answer = await self._call(cell_id, lambda each: each.propose(command, grows_state=grows_state))
+        return cell_answers.decode(cell_answers.encode(answer))
+
+    async def read_rows(self, cell_id: int, request):
+        return await self._call(cell_id, lambda endpoint: endpoint.read_rows(request), is_read=True)
+
+    async def describe(self, cell_id: int):
+        return await self._call(cell_id, lambda endpoint: endpoint.describe(), is_read=True)
+
+    def failing_since_s(self, cell_id: int) -> float | None:
+        return self._failing_since_s.get(cell_id)
+
+    def introduce(self, cell_id: int, peer_addresses: Sequence[str]) -> None:
+        """Cells have no addresses here."""
+
+    async def _call(self, cell_id: int, method: Callable[..., Awaitable], *, is_read: bool = False):
+        world = self._world
+        reply = world.loop.create_future()
+        is_duplicated = not is_read and world.strikes("duplicated call")
+        if not world.strikes("lost call"):
+            world.spawn(self._serve(cell_id, method, reply, hides_refusal=is_duplicated))
+        if is_duplicated:
+            world.loop.call_later(
+                world.chance.uniform(0, 2) ** 2,
+                lambda: world.spawn(self._serve(cell_id, method, None, hides_refusal=True)),
+            )
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                result = await reply
+        except TimeoutError:
+            result = errors.no_leader(600) if is_read else errors.outcome_unknown("the call timed out")
+        if isinstance(result, RequestError):
+            self._failing_since_s.setdefault(cell_id, world.loop.time())
+            raise result
+        self._failing_since_s.pop(cell_id, None)
+        return result
+
+    async def _serve(
+        self,
+        cell_id: int,
+        method: Callable[..., Awaitable],
+        reply: asyncio.Future | None,
+        *,
+        hides_refusal: bool,
+    ) -> None:
+        """`hides_refusal`: another copy of the request may still be applied, so "not applied" would be false."""
+        world = self._world
+        await asyncio.sleep(self._delay_s("delayed call"))
+        try:
+            result = await method(world.chance.choice(world.cells[cell_id].nodes).cells.endpoint)
+        except RequestError as error:
+            result = error
+        await asyncio.sleep(self._delay_s("delayed reply"))
+        if hides_refusal and (isinstance(result, RequestError) or has_moved(result)):
+            return
+        if reply is not None and not reply.done() and not world.strikes("lost reply"):
+            reply.set_result(result)
+
+    def _delay_s(self, fault: str) -> float:
+        world = self._world
+        return world.chance.uniform(0, 2) ** 2 if world.strikes(fault) else world.latency_s() / 4

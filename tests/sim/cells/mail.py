@@ -1,0 +1,228 @@
+"""Invariants 4, 5 and 7: queues, requests and sessions, and what steady users must end up with."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import leases
+from kvraft.machine.answers import encode_answer
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.send_result import SendResult
+from kvraft.machine.users import keys, queues
+from kvraft.machine.users.queue_rows import EntryRow
+from kvraft.v1 import message_pb2, session_pb2
+from tests.sim.cells.cluster import Cell, World
+from tests.sim.cells.workload import DEVICES, STEADY, TEAM, request_of
+from tests.sim.history import Violation
+
+_QUEUES = {keys.entry_key(keys.queue_key(*device), 0)[:-8]: device for device in DEVICES}
+_SESSIONS = {keys.session_key(*device): device for device in DEVICES}
+_NOT_FINAL = (Reason.SHARD_MOVED, Reason.SHARD_MOVING, Reason.TOO_MUCH_WORK)
+_FEED = ("lease_push_entries", "acknowledge_push_entries")
+
+
+def parts_of(answer: Answer) -> tuple[Answer, ...]:
+    return answer.result.answers if isinstance(answer.result, ListResult) else (answer,)
+
+
+def _name(part: Command) -> bytes | None:
+    """Identifies a client's command wherever it is routed. Those of the push feed are not deduplicated."""
+    kind = part.WhichOneof("command")
+    if kind not in ("user_data", "put", "grant_lease") or part.user_data.WhichOneof("command") in _FEED:
+        return None
+    return getattr(part, kind).SerializeToString(deterministic=True)
+
+
+def _essence(part: Command, answer: Answer) -> object:
+    """Returns what every response to a command must agree on. A refused send leaves no record."""
+    if isinstance(answer.result, Failed) and answer.result.reason is Reason.ANSWER_ERASED:
+        return None
+    if not part.user_data.HasField("send_message"):
+        return encode_answer(answer)
+    return answer.result.packed[1:18] if isinstance(answer.result, SendResult) else None
+
+
+@dataclass
+class Sent:
+    """An accepted message."""
+
+    number: int
+    """Its position among all accepted messages."""
+    revision: int
+    payload: bytes | None
+    """None once it is deleted."""
+    group_id: str
+    followers: set[str]
+    """The users whom an edit reaches: not those who have left the group since."""
+
+
+class Mail:
+    """Observes the entries. Every method raises Violation."""
+
+    def __init__(self, world: World, *, drops_receipts: bool) -> None:
+        """`drops_receipts`: the outbox is small enough to fill."""
+        self._world = world
+        self._drops_receipts = drops_receipts
+        self._results, self._refused = {}, set()
+        self._members = defaultdict(set)
+        self._taken_prekeys = set()
+        self.last_seqs = {}
+        self.sent: dict[str, Sent] = {}
+        self.history = defaultdict(list)
+        """Message IDs by user and peer or group."""
+        self.watched_sessions = {}
+        """The last change of each session row that cell 0 has recorded."""
+        self._owed, self._queued = Counter(), Counter()
+        """By device and message or receipt."""
+        self._arrivals = defaultdict(list)
+        """Message IDs by device and the user or group that they were sent to."""
+        self._live = {}
+
+    # --- clients ---
+
+    def returned(self, part: Command, answer: Answer) -> None:
+        name = _name(part)
+        if name and (essence := _essence(part, answer)) and essence != self._results.get(name):
+            raise Violation(f"5: {part} returned {answer}, which is not its first result")
+
+    def refused(self, part: Command) -> None:
+        """Notes that every attempt of a command was reported as not applied."""
+        if name := _name(part):
+            self._refused.add(name)
+
+    # --- entries ---
+
+    def begin(self, cell: Cell, command: Command) -> None:
+        self._cell = cell
+        self._parts = list(command.list.commands) if command.HasField("list") else [command]
+        self._is_move = self._parts[0].cell.HasField("shard")
+
+    def write(self, key: bytes, row: bytes | None, previous: bytes | None) -> None:
+        if self._is_move:
+            return
+        if device := _QUEUES.get(key[:-8]):
+            if previous is None:
+                self._append(device, keys.seq_of_row(key), row)
+            elif row is None:
+                self._remove(device, self._live.pop((device, keys.seq_of_row(key))))
+        elif row is None and key in _SESSIONS:
+            if not any(part.HasField("user_data") for part in self._parts):
+                self._session_expired(session_pb2.Session.FromString(previous))
+
+    def _append(self, device: tuple[str, str], seq: int, row: bytes) -> None:
+        last = self.last_seqs.get(device, 0)
+        if seq <= last or (device[0] in STEADY and last and seq != last + 1):
+            raise Violation(f"4: {device} got message {seq} after {last}")
+        self.last_seqs[device] = seq
+        message = self._live[device, seq] = queues.message_of(self._cell.state, EntryRow.decode(row))
+        if message.content_type == message_pb2.CONTENT_TYPE_RECEIPT:
+            receipt = message_pb2.Receipt.FromString(message.payload)
+            names = [(each, receipt.user_id, receipt.device_id) for each in receipt.message_ids]
+        elif message.content_type == message_pb2.CONTENT_TYPE_EVENT:
+            names = []
+        else:
+            names = [message.message_id]
+            self._arrivals[device, message.group_id or message.user_id].append(message.message_id)
+        for name in names:
+            self._queued[device, name] += 1
+            if self._queued[device, name] > 1:
+                raise Violation(f"4: {device} got {name} twice")
+
+    def _remove(self, device: tuple[str, str], message: message_pb2.Message) -> None:
+        is_acknowledged = self._parts[0].user_data.HasField("acknowledge_messages")
+        is_copy = message.user_id not in ("", device[0])
+        if is_acknowledged and message.request_receipt and not is_copy and not self._drops_receipts:
+            self._world.events["receipt"] += 1
+            self._owe((message.message_id, *device), {message.sender_id}, None)
+
+    def _session_expired(self, session: session_pb2.Session) -> None:
+        home = self._world.cells[0]
+        lease = leases.find(home.state, session.lease_id)
+        if lease is not None and lease.expires_ms > home.leader.machine.clock_ms:
+            raise Violation(f"7: a session ended before its lease: {session}")
+        self._world.events["session expired"] += 1
+
+    def end(self, answer: Answer) -> None:
+        if not self._cell.cell_id:
+            for _, changes in self._cell.leader.machine.changes:
+                self.watched_sessions.update((each[0], each[1]) for each in changes if each[0] in _SESSIONS)
+        for part, each in zip(self._parts, parts_of(answer), strict=False):
+            name, is_failed = _name(part), isinstance(each.result, Failed)
+            if not name or (is_failed and each.result.reason in _NOT_FINAL):
+                continue
+            if is_failed:
+                self._world.events[f"refused with {each.result.reason.name}"] += 1
+            if not (essence := _essence(part, each)):
+                continue
+            is_new = name not in self._results
+            if self._results.setdefault(name, essence) != essence:
+                raise Violation(f"5: {part} was applied again, with {each}")
+            if is_new and not is_failed and (kind := part.user_data.WhichOneof("command")):
+                self._world.events[kind] += 1
+                getattr(self, f"_{kind}", lambda *_: None)(request_of(part), each.result)
+
+    # --- the model ---
+
+    def _owe(self, name: object, user_ids: set[str], sending: tuple[str, str] | None) -> None:
+        self._owed.update((each, name) for each in DEVICES if each[0] in user_ids and each != sending)
+
+    def _send_message(self, request, result: SendResult) -> None:
+        message = request.message
+        name, sender_id, user_id = message.message_id, message.sender_id, message.user_id
+        self.sent[name] = Sent(
+            len(self.sent), result.revision, message.payload, message.group_id, set(STEADY)
+        )
+        sending = sender_id, message.sender_device_id
+        if message.group_id:
+            self._owe(name, self._members[message.group_id], sending)
+            views = [(each, TEAM) for each in self._members[TEAM] if message.group_id == TEAM]
+        else:
+            self._owe(name, {user_id}, None)
+            if request.copy_to_sender or request.device_payloads:
+                self._owe(name, {sender_id}, sending)
+            views = {(user_id, sender_id), (sender_id, user_id)}
+        for view in views if request.keep_history else ():
+            self.history[view].append(name)
+
+    def _edit_message(self, request, _) -> None:
+        self.sent[request.message_id].payload = request.payload
+
+    def _delete_message(self, request, _) -> None:
+        self.sent[request.message_id].payload = None
+
+    def _create_group(self, request, _) -> None:
+        self._leave(request.group.group_id, STEADY)
+        self._members[request.group.group_id] = {request.owner_id, *request.member_ids}
+
+    def _add_group_members(self, request, _) -> None:
+        self._members[request.group_id].update(request.user_ids)
+
+    def _remove_group_members(self, request, _) -> None:
+        self._leave(request.group_id, request.user_ids)
+
+    def _leave(self, group_id: str, user_ids) -> None:
+        self._members[group_id].difference_update(user_ids)
+        for sent in self.sent.values():
+            if sent.group_id == group_id:
+                sent.followers.difference_update(user_ids)
+
+    def _take_prekeys(self, request, result) -> None:
+        for bundle in result.response.bundles:
+            for each in bundle.prekeys:
+                if (name := (request.user_id, bundle.device_id, each.prekey.key_id)) in self._taken_prekeys:
+                    raise Violation(f"5: prekey {name} was given out twice")
+                self._taken_prekeys.add(name)
+
+    def check_at_rest(self) -> None:
+        if applied := self._refused.intersection(self._results):
+            raise Violation(f"5: {min(applied)!r} was applied, but reported as not applied")
+        for device, name in (*self._owed, *self._queued):
+            owed, queued = self._owed[device, name], self._queued[device, name]
+            if device[0] in STEADY and owed != queued and (isinstance(name, str) or not self._drops_receipts):
+                raise Violation(f"4: {device} got {name} {queued} times instead of {owed}")
+        for (device, destination), names in self._arrivals.items():
+            if names != sorted(names, key=lambda each: self.sent[each].number):
+                raise Violation(f"6: {device} got the messages to {destination} in the order {names}")

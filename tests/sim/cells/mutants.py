@@ -1,0 +1,207 @@
+"""Known bugs of sharding. Each is an edit of one production function's source."""
+
+from __future__ import annotations
+
+import inspect
+import textwrap
+from collections.abc import Callable
+from typing import NamedTuple
+
+import pytest
+
+from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, outbox, routing, shards
+from kvraft.machine.cells.tracker import Tracker
+from kvraft.machine.machine import Machine
+from kvraft.machine.users import timers
+from kvraft.node.cells import mover, remote_rows, router
+from kvraft.node.cells.courier import Courier
+from kvraft.node.cells.replicator import LeaseWatch
+
+
+def _edit(function: Callable, old: str, new: str) -> Callable[[pytest.MonkeyPatch], None]:
+    """Replaces the function's code, so that every reference to it sees the bug."""
+
+    def inject(patch: pytest.MonkeyPatch) -> None:
+        source = textwrap.dedent(inspect.getsource(function))
+        assert source.count(old) == 1, f"{function.__qualname__} no longer contains {old!r} once"
+        defined = {}
+        exec("from __future__ import annotations\n" + source.replace(old, new), function.__globals__, defined)  # noqa: S102
+        patch.setattr(function, "__code__", defined[function.__name__].__code__)
+
+    return inject
+
+
+class Mutant(NamedTuple):
+    """A bug, which may consist of several edits where the design has several defenses."""
+
+    name: str
+    edits: tuple[Callable[[pytest.MonkeyPatch], None], ...]
+
+    def inject(self, patch: pytest.MonkeyPatch) -> None:
+        for edit in self.edits:
+            edit(patch)
+
+
+def _mutant(name: str, *edits: Callable[[pytest.MonkeyPatch], None]) -> Mutant:
+    return Mutant(name, edits)
+
+
+def _not_copied(condition: str) -> tuple[Callable[[pytest.MonkeyPatch], None], ...]:
+    """Leaves rows out of both the copy and its digest."""
+    return (
+        _edit(mover._Copy.counted, "self._digest +=", f"if {condition}: continue\n        self._digest +="),
+        _edit(Tracker._is_tracked, "return shard is", f"return not ({condition}) and shard is"),
+    )
+
+
+_NO_DIGEST = _edit(moves._verify, "(seal.rows, seal.digest) != (row.rows, row.digest)", "False")
+
+MUTANTS = (
+    _mutant(
+        "ownership not checked at apply",
+        _edit(
+            routing.refusal, "status = table[shard]", "status = table[shard] if shard >= HOME else SERVED[0]"
+        ),
+    ),
+    _mutant("a frozen shard accepts writes", _edit(routing.refusal, "in SERVED", "in (*SERVED, FROZEN)")),
+    _mutant(
+        "reads not checked",
+        _edit(remote_rows.serve, "table[shard] not in shards.SERVED", "False"),
+    ),
+    _mutant(
+        "the source unfreezes without asking cell 0",
+        _edit(mover._settle, "if move is None:", "if move is None or row.phase == MOVE_PHASE_FROZEN:"),
+    ),
+    _mutant("adoption without a commit", _edit(mover.clean_up, "move.committed and ", "")),
+    _mutant(
+        "a committed move can be aborted",
+        _edit(directory._abort, "if move.committed:", "if False:"),
+    ),
+    _mutant(
+        "an attempt is resumed under its ID, without a digest check",
+        _edit(
+            mover._settle,
+            'apply(host, 0, CellCommand(change_map={"retry": move.move_id}))',
+            "_attempt(host, move)",
+        ),
+        _NO_DIGEST,
+    ),
+    _mutant(
+        "steps do not compare the attempt",
+        _edit(
+            moves.find,
+            "row = state.get(_key(move))",
+            "row = next((each.SerializeToString() for each in scan(state) "
+            "if each.move.first_shard == move.first_shard), None)",
+        ),
+    ),
+    _mutant(
+        "a lost chunk goes unnoticed",
+        _edit(moves._import, "command.chunk > row.chunks + 1 or ", ""),
+        _edit(
+            mover._Copy._flush, "self._chunks += 1", "self._chunks += 1\n        if self._chunks == 2: return"
+        ),
+        _NO_DIGEST,
+    ),
+    _mutant(
+        "a repeated chunk is imported again, without a digest check",
+        _edit(moves._import, "command.chunk <= row.chunks", "False"),
+        _edit(moves._import, "= command.chunk, digest", "= max(row.chunks, command.chunk), digest"),
+        _NO_DIGEST,
+    ),
+    _mutant("a change during the copy not noted", _edit(Tracker.put, "self._is_tracked(key)", "False")),
+    _mutant("a deletion during the copy not noted", _edit(Tracker.delete, "self._is_tracked(key)", "False")),
+    _mutant("message deduplication left out", *_not_copied("key[0] == 5")),
+    _mutant("request deduplication left out", *_not_copied("key[0] == 3")),
+    _mutant("inbox rows left out", *_not_copied("key[0] == 4 and key[3] == 6")),
+    _mutant("due index left out", *_not_copied("key[0] == 6")),
+    _mutant(
+        "a new owner does not look at its channels",
+        _edit(indexes._index_rows, "if index_key is None else", "if True else"),
+    ),
+    _mutant(
+        "an inbox accepts any number",
+        _edit(inbox.refusal, "entry.seq > last + 1", "False"),
+        _edit(Courier._batch, "commands.append(", "commands.insert(0, "),
+    ),
+    _mutant(
+        "a duplicate outbox entry is applied", _edit(inbox.deliver, "entry.seq <= int", "entry.seq < int")
+    ),
+    _mutant(
+        "a refused outbox entry is confirmed",
+        _edit(Courier.deliver, "if not isinstance(answer.result, Failed):", "if True:"),
+    ),
+    _mutant(
+        "a local effect overtakes its channel",
+        _edit(outbox._is_direct, " and space.get(_index_key(source, destination)) is None", ""),
+    ),
+    _mutant(
+        "a sweep ignores its attempt",
+        _edit(
+            moves.apply,
+            "if command.step in (",
+            "if row is None and command.step == ShardCommand.STEP_SWEEP:\n"
+            "        cause = _sweep(space, MoveRow(move=command.move), command)\n"
+            "    elif command.step in (",
+        ),
+    ),
+    _mutant(
+        "a move begins before the last is cleaned up", _edit(moves._begin, "if any(", "if False and any(")
+    ),
+    _mutant("two moves of one shard", _edit(directory._begin, "in shard_map.moves:", "in ():")),
+    _mutant("revision not raised at adoption", _edit(moves._adopt, "row.seal.revision + 1", "0")),
+    _mutant(
+        "revision not raised at delivery",
+        _edit(inbox.deliver, "space.advance_to(effect.revision + 1)", "pass"),
+    ),
+    _mutant(
+        "a shard's clock goes back", _edit(moves.apply, "space.clock_ms) > 0", "space.clock_ms) > 10**9")
+    ),
+    _mutant(
+        "the clock jumps forward at a move",
+        _edit(
+            Machine._execute_cell,
+            "users = self._users(space)",
+            "self.clock_ms = max(self.clock_ms, command.cell.shard.seal.clock_ms); users = self._users(space)",
+        ),
+    ),
+    _mutant(
+        "timers of unserved shards fire", _edit(timers.fire, "shards.served(space.state)", "space.state")
+    ),
+    _mutant(
+        "sessions of unserved shards end",
+        _edit(commands.sessions.of_lease, "shards.served(state)", "state"),
+    ),
+    _mutant(
+        "leases are looked up in the wrong cell",
+        _edit(LeaseWatch.poll, 'not row.HasField("value") or', "host.state.get(row.key) is None or"),
+    ),
+    _mutant(
+        "ended leases keep their sessions", _edit(commands._end_sessions, "session is not None", "False")
+    ),
+    _mutant(
+        "an older map replaces a newer one",
+        _edit(copies.copy_map, "version > directory", "version != directory"),
+    ),
+    _mutant("a retry gets a new shard key", _edit(router._Write._shard_key, "not self._has_id", "True")),
+    _mutant(
+        "a request from before sharding is applied again",
+        _edit(router._Write.run, " or self._may_have_answer()", ""),
+    ),
+    _mutant(
+        "a shared body stays behind",
+        _edit(moves.shared_entry, "entry.body_id and not entry.body_owner", "False"),
+    ),
+    _mutant(
+        "a hold does not pause the outbox",
+        _edit(commands.apply, "MOVING if _hold_id(space)", "MOVING if False"),
+    ),
+    _mutant(
+        "the last shard's rows are not found",
+        _edit(
+            shards.ranges,
+            "prefix_end(prefix) if shards.stop",
+            "prefix + first_slot(SHARDS - 1) if shards.stop",
+        ),
+    ),
+)

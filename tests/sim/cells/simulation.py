@@ -1,0 +1,99 @@
+"""One run: an unsharded cluster grows into cells under load, suffers faults, and must then come to rest."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from hashlib import sha256
+from types import SimpleNamespace
+
+import pytest
+
+from kvraft.machine.cells import moves, outbox
+from kvraft.machine.users import retention
+from kvraft.node.cells import courier, leading, mover
+from kvraft.rpc import cell_service
+from tests.sim.cells import at_rest
+from tests.sim.cells.clients import Clients
+from tests.sim.cells.cluster import World
+from tests.sim.cells.mail import Mail
+from tests.sim.cells.nemesis import Nemesis, Operator
+from tests.sim.cells.ownership import Ownership
+from tests.sim.cells.virtual_loop import VirtualLoop
+from tests.sim.history import Violation
+
+FAULTS_S = 12
+REST_S_MAX = 30
+_LATE_S = 5
+"""Longer than any call is delayed."""
+
+
+@dataclass
+class Result:
+    """What a run did and found."""
+
+    seed: int
+    events: Counter[str]
+    digest: str
+    """Of the logs of all cells."""
+    failure: BaseException | None
+
+
+def run(seed: int, show: Callable[[str], None] | None = None) -> Result:
+    """Runs a seed. `show` receives a trace."""
+    with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        return runner.run(_run(seed, show, patch))
+
+
+async def _run(seed: int, show: Callable[[str], None] | None, patch: pytest.MonkeyPatch) -> Result:
+    world = World(seed, show)
+    world.loop.set_exception_handler(
+        lambda _, context: world.fail(context.get("exception") or AssertionError(context["message"]))
+    )
+    has_small_outbox = seed % 4 == 0
+    _shrink_limits(world, patch, has_small_outbox=has_small_outbox)
+    mail = Mail(world, drops_receipts=has_small_outbox)
+    world.observers += Ownership(world), mail
+    await asyncio.wait((world.spawn(_story(world, mail)), world.failure), return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.sleep(0)
+    digest = sha256(b"".join(data for cell in world.cells for data, _ in cell.log)).hexdigest()
+    return Result(seed, world.events, digest, world.failure.result() if world.failure.done() else None)
+
+
+def _shrink_limits(world: World, patch: pytest.MonkeyPatch, *, has_small_outbox: bool) -> None:
+    """Makes a short run need several chunks, rounds, sweeps and batches."""
+    chance = world.chance
+    patch.setattr(mover, "CHUNK_ROWS", chance.choice((25, 100)))
+    patch.setattr(mover, "FREEZE_ROWS_MAX", chance.choice((2, 50)))
+    patch.setattr(moves, "SWEEP_WORK_MAX", chance.choice((40, 1_000)))
+    patch.setattr(courier, "ENTRIES_MAX", chance.choice((4, 1_000)))
+    patch.setattr(courier, "CHANNEL_ENTRIES_MAX", chance.choice((2, 200)))
+    patch.setattr(retention, "VIEW_CHECK_MS", 3_000)
+    if has_small_outbox:
+        patch.setattr(outbox, "ENTRIES_MAX", 4)
+    patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=chance.randbytes))
+    patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **each: world.note(event, each)))
+
+
+async def _story(world: World, mail: Mail) -> None:
+    clients, operator = Clients(world, mail), Operator(world)
+    await clients.set_up()
+    tasks = [world.spawn(clients.run()), world.spawn(Nemesis(world).run())]
+    await asyncio.sleep(world.chance.uniform(0, 1))
+    await operator.add_cells()
+    tasks += world.spawn(clients.register()), world.spawn(operator.run())
+    for _ in range(FAULTS_S // 3):
+        await asyncio.sleep(3)
+        at_rest.check_state(world.chance.choice(world.cells))
+    for task in tasks:
+        task.cancel()
+    world.note("faults stopped")
+    await asyncio.sleep(_LATE_S)
+    for _ in range(REST_S_MAX):
+        if not (unfinished := "a write has no response" if clients.in_flight else at_rest.unfinished(world)):
+            at_rest.check(world, mail)
+            return
+        await asyncio.sleep(1)
+    raise Violation(f"8: {REST_S_MAX} s after the last fault, {unfinished}")
