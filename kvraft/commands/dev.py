@@ -226,7 +226,8 @@ async def _run(
                 server = EtcdServer(Backend(endpoints, tls, 5.0), (f"http://{etcd_address}",))
                 await stack.enter_async_context(server.serving(etcd_address))
                 click.echo(f"export ETCDCTL_ENDPOINTS={etcd_address}")
-            client = await stack.enter_async_context(Client(endpoints, tls=observer_tls, timeout_s=2))
+            addresses = [node.address for node in nodes]
+            client = await stack.enter_async_context(Client(addresses, tls=observer_tls, timeout_s=2))
             return await _watch(nodes, gateway, client, stopping)
     except _Refused as refusal:
         click.echo(f"kvraft: {refusal}", err=True)
