@@ -30,7 +30,7 @@ def erased_before(state: StateReader) -> int:
 
 
 def is_paused(state: StateReader) -> bool:
-    """Returns whether `erase` must wait: the answers of a frozen shard cannot change, and it may stay here."""
+    """Returns whether `erase` must wait: a frozen shard's answers cannot change, and it may stay here."""
     return shards.FROZEN in (state.get(shards.TABLE) or b"")
 
 

@@ -34,6 +34,8 @@ def unfinished(world: World) -> str:
             return f"cell {cell.cell_id} has the move {row}"
         if channel := next(outbox.waiting(state), None):
             return f"cell {cell.cell_id} has entries in channel {channel}"
+        if any(queues.find(state, *each).scheduled for each in DEVICES):
+            return f"cell {cell.cell_id} has a scheduled message"
         if directory.read(state) != shard_map or _auth(state) != _auth(home):
             return f"cell {cell.cell_id} has an old map, old auth rows or old revocations"
         if device := next((each for each in DEVICES if sessions.find(state, *each)), None):

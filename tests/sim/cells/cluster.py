@@ -73,6 +73,8 @@ class World:
         """The probability of each fault of a call or proposal."""
         self.epoch_ms = _MIDNIGHT_MS - chance.randrange(20_000)
         """Replicated time at the start. Most runs cross midnight, where deduplication begins a generation."""
+        self.cut_until_s = Counter()
+        """By calling and called cell: until when every call is lost."""
         self.erasure_delay_ms = 2_000 if seed % 3 == 0 else DAY_MS
         self.observers = []
         """Each has `begin(cell, command)`, `write(key, row, previous)` and `end(answer)` for every entry."""
@@ -204,7 +206,7 @@ class Node:
     def _start(self) -> None:
         self.machine = Machine(self.state)
         self.cells = SimulatedCells(self)
-        self.cells.cell_id, self.cells.links = self.cell.cell_id, Links(self.world)
+        self.cells.cell_id, self.cells.links = self.cell.cell_id, Links(self.world, self.cell.cell_id)
         self._erasures = Erasures(self.world.erasure_delay_ms)
         self._tasks = [self.world.spawn(leading.run(self)), self.world.spawn(self._expire())]
 
@@ -317,7 +319,9 @@ class Node:
             else:
                 on_answer(answer)
 
-        if cells.is_sharded:
+        if cells.refusal:
+            self.world.loop.call_later(0.1, on_answer, cells.refusal)
+        elif cells.is_sharded:
             cells.submit(command, grows_state=True, work=0, on_answer=on_answer)
         else:
             self.submit(command, grows_state=True, on_answer=on_local_answer)

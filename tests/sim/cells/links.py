@@ -17,8 +17,8 @@ TIMEOUT_S = 0.6
 class Links:
     """Implements `kvraft.node.cells.cells.Links` for one node."""
 
-    def __init__(self, world) -> None:
-        self._world = world
+    def __init__(self, world, cell_id: int) -> None:
+        self._world, self._cell_id = world, cell_id
         self._failing_since_s: dict[int, float] = {}
 
     async def propose(self, cell_id: int, command: bytes, *, grows_state: bool) -> Answer:
@@ -41,7 +41,8 @@ class Links:
         world = self._world
         reply = world.loop.create_future()
         is_duplicated = not is_read and world.strikes("duplicated call")
-        if not world.strikes("lost call"):
+        is_cut = world.loop.time() < world.cut_until_s[self._cell_id, cell_id]
+        if not is_cut and not world.strikes("lost call"):
             world.spawn(self._serve(cell_id, method, reply, hides_refusal=is_duplicated))
         if is_duplicated:
             world.loop.call_later(
@@ -67,7 +68,7 @@ class Links:
         *,
         hides_refusal: bool,
     ) -> None:
-        """`hides_refusal`: another copy of the request may still be applied, so "not applied" would be false."""
+        """`hides_refusal`: a copy of the request may still be applied, so "not applied" would be false."""
         world = self._world
         await asyncio.sleep(self._delay_s("delayed call"))
         try:

@@ -79,6 +79,7 @@ class Mail:
         """By device and message or receipt."""
         self._arrivals = defaultdict(list)
         """Message IDs by device and the user or group that they were sent to."""
+        self._scheduled = set()
         self._live = {}
 
     # --- clients ---
@@ -108,9 +109,8 @@ class Mail:
                 self._append(device, keys.seq_of_row(key), row)
             elif row is None:
                 self._remove(device, self._live.pop((device, keys.seq_of_row(key))))
-        elif row is None and key in _SESSIONS:
-            if not any(part.HasField("user_data") for part in self._parts):
-                self._session_expired(session_pb2.Session.FromString(previous))
+        elif row is None and key in _SESSIONS and not any(each.HasField("user_data") for each in self._parts):
+            self._session_expired(session_pb2.Session.FromString(previous))
 
     def _append(self, device: tuple[str, str], seq: int, row: bytes) -> None:
         last = self.last_seqs.get(device, 0)
@@ -175,6 +175,8 @@ class Mail:
         self.sent[name] = Sent(
             len(self.sent), result.revision, message.payload, message.group_id, set(STEADY)
         )
+        if request.HasField("deliver_time"):
+            self._scheduled.add(name)
         sending = sender_id, message.sender_device_id
         if message.group_id:
             self._owe(name, self._members[message.group_id], sending)
@@ -223,6 +225,7 @@ class Mail:
             owed, queued = self._owed[device, name], self._queued[device, name]
             if device[0] in STEADY and owed != queued and (isinstance(name, str) or not self._drops_receipts):
                 raise Violation(f"4: {device} got {name} {queued} times instead of {owed}")
-        for (device, destination), names in self._arrivals.items():
+        for (device, destination), arrived in self._arrivals.items():
+            names = [each for each in arrived if each not in self._scheduled]
             if names != sorted(names, key=lambda each: self.sent[each].number):
                 raise Violation(f"6: {device} got the messages to {destination} in the order {names}")

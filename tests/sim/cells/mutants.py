@@ -25,7 +25,7 @@ def _edit(function: Callable, old: str, new: str) -> Callable[[pytest.MonkeyPatc
         source = textwrap.dedent(inspect.getsource(function))
         assert source.count(old) == 1, f"{function.__qualname__} no longer contains {old!r} once"
         defined = {}
-        exec("from __future__ import annotations\n" + source.replace(old, new), function.__globals__, defined)  # noqa: S102
+        exec("from __future__ import annotations\n" + source.replace(old, new), function.__globals__, defined)
         patch.setattr(function, "__code__", defined[function.__name__].__code__)
 
     return inject

@@ -22,17 +22,23 @@ class Nemesis:
     def __init__(self, world: World) -> None:
         self._world, self._chance = world, world.chance
         self._step_rate = world.chance.choice((0.01, 0.03, 0.06))
-        self._is_step = False
 
     async def run(self) -> None:
         world, chance = self._world, self._chance
         world.fault_rate = chance.choice((0.003, 0.01, 0.03))
         world.observers.append(self)
-        faults = (self._change_leader, self._outage, self._fill_disk, self._skew, self._restart_follower)
+        faults = (
+            self._change_leader,
+            self._outage,
+            self._fill_disk,
+            self._skew,
+            self._kill_follower,
+            self._cut,
+        )
         try:
             while True:
                 await asyncio.sleep(chance.expovariate(1.0))
-                chance.choices(faults, (5, 1, 1, 2, 1))[0](chance.choice(world.cells))
+                chance.choices(faults, (5, 1, 1, 2, 1, 3))[0](chance.choice(world.cells))
         finally:
             world.observers.remove(self)
             world.fault_rate = 0.0
@@ -41,10 +47,10 @@ class Nemesis:
 
     def begin(self, cell: Cell, command) -> None:
         parts = command.list.commands
-        if parts and parts[0].cell.WhichOneof("command") in ("shard", "change_map"):
-            if self._chance.random() < self._step_rate:
-                victim = self._chance.choice((cell, self._world.cells[parts[0].cell.shard.move.source]))
-                self._world.loop.call_later(self._chance.uniform(0, 0.02), self._change_leader, victim)
+        is_step = parts and parts[0].cell.WhichOneof("command") in ("shard", "change_map")
+        if is_step and self._chance.random() < self._step_rate:
+            victim = self._chance.choice((cell, self._world.cells[parts[0].cell.shard.move.source]))
+            self._world.loop.call_later(self._chance.uniform(0, 0.02), self._change_leader, victim)
 
     def write(self, *_: object) -> None:
         """Rows do not influence the faults."""
@@ -64,7 +70,13 @@ class Nemesis:
             old.isolated_until_s = self._world.loop.time() + self._chance.uniform(0.3, 2)
             old.isolated_term = term
 
-    def _restart_follower(self, cell: Cell) -> None:
+    def _cut(self, cell: Cell) -> None:
+        """Cuts the calls to a cell, mostly those of cell 0, which leaves it with a stale map."""
+        caller = self._chance.choice((0, 0, self._chance.randrange(len(self._world.cells))))
+        self._world.note("one-way partition", f"{caller} to {cell.cell_id}")
+        self._world.cut_until_s[caller, cell.cell_id] = self._world.loop.time() + self._chance.uniform(1, 4)
+
+    def _kill_follower(self, cell: Cell) -> None:
         self._world.note("follower killed", cell.cell_id)
         next(node for node in cell.nodes if node is not cell.leader).restart()
 
@@ -91,7 +103,7 @@ class Operator:
         for cell in self._world.cells[1:]:
             request = cell_pb2.AddCellRequest(cell_id=cell.cell_id, peer_addresses=["cell:1"])
             while not await self._call("AddCell", request, self._chance.choice(self._world.cells[0].nodes)):
-                await asyncio.sleep(0.1)
+                self._world.note("AddCell failed")
 
     async def run(self) -> None:
         actions = (self._move, self._abort, self._hold, self._drain)

@@ -7,6 +7,7 @@ others are blocked, purged and erased.
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 from itertools import count
 
 from kvraft.api.shards import SHARDS, shard_of
@@ -37,8 +38,8 @@ def request_of(part: Command):
 class Workload:
     """Chooses commands, no two of which are equal. Results supply what later ones need."""
 
-    def __init__(self, chance: random.Random) -> None:
-        self._chance = chance
+    def __init__(self, chance: random.Random, time_ms: Callable[[], int]) -> None:
+        self._chance, self._time_ms = chance, time_ms
         self._count = 0
         self._sent, self._leased = [], []
         self._epochs, self._seqs = {}, {}
@@ -120,16 +121,21 @@ class Workload:
     def _send(self) -> dict:
         chance = self._chance
         sender_id, device_id = chance.choice(DEVICES)
-        number = len(self._sent)
+        number = self._count = self._count + 1
         name = {"message_id": f"m{number}", "sender_id": sender_id, **self._destination()}
-        self._sent.append(name)
         message = name | {"sender_device_id": device_id, "content_type": 1, "payload": b"%d" % number}
+        if chance.random() < 0.08:
+            due = {"seconds": self._time_ms() // 1_000 + chance.randrange(1, 4)}
+            return {"send_message": {"message": message, "deliver_time": due}}
+        self._sent.append(name)
         if chance.random() < 0.2:
             return {"send_message": {"message": message}}
         message["request_receipt"] = chance.random() < 0.4
         request = {"message": message, "keep_history": chance.random() < 0.8}
         if chance.random() < 0.15:
             request["ttl"] = {"seconds": chance.choice((1, 3))}
+        if chance.random() < 0.1:
+            request["collapse_key"] = "key"
         if "user_id" in name and name["user_id"] != sender_id:
             request["copy_to_sender"] = chance.random() < 0.5
             if chance.random() < 0.2:
