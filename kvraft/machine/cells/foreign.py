@@ -75,7 +75,9 @@ def _of_open_session(request: session_pb2.OpenSessionRequest) -> Reads | None:
 
 
 def _of_send(request: message_pb2.SendMessageRequest) -> Reads | None:
-    sender_id, file = request.message.sender_id, media_uris.parse(request.message.media.uri)
+    message = request.message
+    sender_id = message.sender_id
+    file = media_uris.parse(message.media.uri) if message.HasField("media") else None
 
     def read(state: StateReader) -> None:
         if request.device_payloads:

@@ -17,6 +17,7 @@ from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import plain
 from kvraft.machine.cells import foreign, routing, shards
 from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
@@ -77,14 +78,20 @@ class _Write:
         self._is_list = command.HasField("list")
         self._parts = list(command.list.commands) if self._is_list else [command]
         self._work = work / len(self._parts)
-        self._shards = [routing.shard_of_command(part) for part in self._parts]
+        self._prepared: dict[int, Command] = {}
+        self._shards: list[int | None] = []
+        for at, scanned in enumerate(plain.of_command(data, len(self._parts))):
+            if self._is_list and isinstance(scanned, plain.Outgoing):  # needs no key and no foreign rows
+                self._prepared[at] = self._parts[at]
+                self._shards.append(shard_of(scanned.user_id))
+            else:
+                self._shards.append(routing.shard_of_command(self._parts[at]))
         self._has_id = bool(command.client_id or command.idempotency_key)
         self._answers: dict[int, Answer] = {}
         self._errors: dict[int, RequestError] = {}
         """Of the commands without an answer, the last error."""
         self._in_doubt: set[int] = set()
         self._started_s = host.now_s()
-        self._prepared: dict[int, Command] = {}
 
     async def run(self) -> Answer:
         host, routed = (
@@ -105,7 +112,9 @@ class _Write:
     def _may_have_answer(self) -> bool:
         """Returns whether cell 0 may have applied this request before the cluster was sharded."""
         command, state = self._command, self._host.state
-        if not self._has_id or all(part.user_data.HasField("send_message") for part in self._parts):
+        if not self._has_id or len(self._prepared) == len(self._parts):
+            return False
+        if all(part.user_data.HasField("send_message") for part in self._parts):
             return False
         cell = shards.cell(state)
         assert cell is not None, "only a cell routes"
