@@ -387,7 +387,8 @@ class Cluster:
 
     def backup(self, *, key: bytes | None = None) -> BackupStream:
         """Streams a backup file for `kvraft restore`, encrypted with `key` if one is given. See
-        `BackupStream` for failure handling. Raises ValueError if the key is shorter than 32 bytes."""
+        `BackupStream` for failure handling. Raises ValueError if the key is shorter than 32 bytes. A sharded
+        cluster refuses it outside of `Cells.hold`: use `kvctl backup create`."""
         from kvraft.backup.frames import KEY_BYTES_MIN
         from kvraft.client.backup_stream import BackupStream
 

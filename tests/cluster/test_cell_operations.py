@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.api.shards import shard_of
-from kvraft.client import Client
+from kvraft.client import Client, InvalidArgument
 from kvraft.client.wire import cell_router
 from tests.cluster.cell_admin import kvctl
 from tests.cluster.cells import Cells
@@ -40,6 +40,9 @@ async def erase_and_shrink(cells: Cells, client: Client, audit: Path) -> None:
     )
     assert erased is not None
     assert cells[2].endpoints in await kvctl(cells, "user", "erasure", erased[1], "--cell=2")
+    async with cells.admin() as admin:
+        (elsewhere,) = (await admin.admin.erasure(int(erased[1]))).values()
+        assert isinstance(elsewhere, InvalidArgument) or not elsewhere.applied
     assert "still owns 341 shards" in await kvctl(cells, "cell", "remove", "2", exit_code=1)
     await kvctl(cells, "cell", "drain", "2", "--shards-per-move=64")
     assert "--audit-file" in await kvctl(cells, "cell", "remove", "2", exit_code=1)

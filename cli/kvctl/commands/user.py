@@ -36,8 +36,8 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
     "MEDIA": answered(lambda each: "not yet" if each.media_pending else "clean"),
 }
 _OTHER_CELLS = (
-    "this covers only the user's cell: a cell that gave up the user's shard rewrites its files "
-    "erasure_delay_ms after that move"
+    "this covers only the user's cell: cells that held the user's shard or groups rewrite their own "
+    "files after erasure_delay_ms"
 )
 _NOTE = click.option(
     "--note", default="", metavar="TEXT", help="Note for the audit log, such as the requester and the reason."

@@ -272,7 +272,8 @@ class Admin:
 
     async def erasure(self, erasure_id: int) -> dict[str, Erasure | KvraftError]:
         """Returns the erasure's progress, or an error, for each endpoint. The erasure is complete when
-        `is_clean` is true on every node of the cluster."""
+        `is_clean` is true on every node of the cluster. On a sharded cluster, the endpoints must be the nodes
+        of the cell that erased the user (`ShardMap.cell_of`)."""
         request = admin_pb2.GetErasureRequest(erasure_id=erasure_id)
 
         async def ask(endpoint: str) -> Erasure | KvraftError:
@@ -285,7 +286,8 @@ class Admin:
         return dict(zip(addresses, await asyncio.gather(*map(ask, addresses)), strict=True))
 
     def check(self, *, max_findings: int = 100) -> StateCheck:
-        """Checks all user data for invariant violations, up to the given number of findings (1 to 10,000)."""
+        """Checks all user data for invariant violations, up to the given number of findings (1 to 10,000).
+        On a sharded cluster, this and the audit log cover only the cell of the responding node."""
         return StateCheck(self._failover, admin_pb2.CheckStateRequest(max_findings=max_findings))
 
     async def audit(

@@ -69,6 +69,13 @@ class AdminServicer(UserService):
         if not request.erasure_id:
             raise invalid("erasure_id", "must not be 0; an ID of 0 means that there was nothing to erase")
         progress = self._node.erasure(request.erasure_id)
+        cells = self._node.cells
+        if (
+            cells.is_sharded
+            and progress.applied
+            and audit.rules_out_erasure(self._node.state, request.erasure_id)
+        ):
+            raise invalid("erasure_id", f"is not an erasure of cell {cells.cell_id}; ask the user's cell")
         response = admin_pb2.GetErasureResponse(
             header=self._header(),
             applied=progress.applied,

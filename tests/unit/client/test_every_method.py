@@ -88,7 +88,7 @@ def right(hint: Any, name: str) -> Any:
         return "h:1"
     if name == "media" and str in typing.get_args(hint):
         return "kvraft://media/k/k"
-    if name == "destination":
+    if name == "destination" and hint is not int:
         return io.BytesIO()
     values: dict[Any, Any] = {bytes: b"k", str: "k", int: 5, float: 5.0, bool: False}
     if hint is datetime:

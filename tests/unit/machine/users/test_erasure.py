@@ -167,6 +167,18 @@ def test_an_export_of_nobody_is_refused() -> None:
     assert store.refused("record_export", command).name == "USER_NOT_FOUND"
 
 
+def test_the_log_rules_out_an_erasure_only_as_far_back_as_it_reaches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "ENTRIES_MAX", 2)
+    store = MessageStore((ERIN, "phone"), ("ann", "phone"))
+    store.do("erase_user", admin_pb2.EraseUserRequest(user_id=ERIN))
+    (erasure,) = audit.erasures_after(store.state, 0)
+    around = range(erasure.revision - 1, erasure.revision + 2)
+    assert [audit.rules_out_erasure(store.state, each) for each in around] == [True, False, True]
+    for _ in range(2):
+        store.do("record_export", user_data_pb2.RecordExportCommand(user_id="ann"))
+    assert [audit.rules_out_erasure(store.state, each) for each in around] == [False, False, True]
+
+
 def test_the_oldest_audit_entries_go(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "ENTRIES_MAX", 3)
     store = MessageStore((ERIN, "phone"))
