@@ -11,7 +11,7 @@ import argparse
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, cast
@@ -31,8 +31,10 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
 from kvraft.rpc import pipeline_requests
 from kvraft.rpc.calls import CALL, Call, Calls
+from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.receive_frames import next_response
+from kvraft.rpc.users.receive_relay import Relay
 from kvraft.rpc.users.receive_service import ReceiveService
 from kvraft.storage.interfaces import HistoryLimits
 from kvraft.storage.state import open_state
@@ -41,6 +43,24 @@ from kvraft.v1.pipeline_pb2 import PipelineResponse, WriteBatch
 
 PAYLOAD = bytes(range(256))
 DEVICE = "phone"
+
+
+class Unsharded:
+    """What the services ask of `Serving.cells` in a cluster with one cell."""
+
+    is_sharded = False
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    @staticmethod
+    def serves(_owner_id: str) -> bool:
+        """Every user is local."""
+        return True
+
+    async def read(self, read: Callable[[Any], Any]) -> Any:
+        """Reads the local state."""
+        return read(self._node.state)
 
 
 class Node:
@@ -58,7 +78,10 @@ class Node:
         self.deliveries = DeliveryHub(self)
         self.stream = self.deliveries.open_stream(lambda: None)
         self.headers = ResponseHeaders(cast(Any, self), 1)
-        self.receivers = ReceiveService(cast(Any, self), self.headers)
+        proxy = Proxy(cast(Any, self), self.headers)
+        self.receivers = ReceiveService(cast(Any, self), self.headers, proxy)
+        self.relay = Relay(cast(Any, self), proxy, self.stream, cast(Any, None))
+        self.cells = Unsharded(self)
         self.users = [f"user{number}" for number in range(mailboxes)]
         self.spent_ns = Counter[str]()
         self.proposed: list[tuple[bytes, OnAnswer]] = []
@@ -179,7 +202,7 @@ class Node:
         request = ReceiveMessagesRequest(commands=commands).SerializeToString()
         with self.stage("acknowledge: validate"):
             for command in ReceiveMessagesRequest.FromString(request).commands:
-                self.receivers._carry_out(command, self.stream, None)
+                self.receivers._carry_out(command, self.stream, self.relay, None)
             self.now_ms += GATHER_MS
             self.deliveries.look(self.now_ms)
         while self.proposed:

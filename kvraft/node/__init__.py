@@ -43,6 +43,7 @@ Modules:
     divergence       continuous comparison of state digests
     peer_refusals    protocol violations by peers
     deliveries       message delivery on the leader
+    ephemeral        hands unstored messages to attached devices
     cells            sharding: routing, the cross-shard outbox and moves
     watches          change notifications
     views            read snapshots for long-running calls

@@ -158,6 +158,9 @@ class Applying:
         replica.watches.presence.publish(machine.touched)
         replica.deliveries.publish(machine.touched)
         replica.queue_waiters.wake(machine.touched.queues)
+        if machine.touched.lost_shards:
+            replica.queue_waiters.wake_all()
+            replica.watches.presence.mark_all()
         if machine.touched.cells:
             self.on_cells_changed(machine.touched)
         if machine.touched.erased:

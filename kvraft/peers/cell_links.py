@@ -19,7 +19,8 @@ from kvraft.internal.v1.cell_peer_pb2_grpc import CellPeerServiceStub
 from kvraft.machine.cells import directory, shards
 from kvraft.machine.results import Answer
 from kvraft.node.cells.cells import Cells
-from kvraft.peers import cell_answers, channels
+from kvraft.node.cells.tunnel import Tunnel
+from kvraft.peers import cell_answers, cell_tunnel, channels
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.wire.transports import TransportSetting
 
@@ -28,6 +29,8 @@ CALL_S = 3.0
 PROBE_S = 0.5
 """The same for a cell that has been failing for longer than that."""
 CONNECT_S = 0.5
+ACCEPT_S = 2.0
+"""How long a node may take to accept a tunnel."""
 
 
 @dataclass(slots=True)
@@ -54,6 +57,9 @@ class CellLinks:
         self._open: Callable[[str], grpc.aio.Channel] = lambda address: channels.channel(
             address, credentials, transport
         )
+        self._tunnels = cell_tunnel.TunnelPool(
+            lambda address: channels.channel(address, credentials, transport, cell_tunnel.LIMITS)
+        )
         self._known: dict[int, _Cell] = {}
         self._stubs: dict[str, tuple[grpc.aio.Channel, CellPeerServiceStub]] = {}
         self._closing: set[asyncio.Task[None]] = set()
@@ -73,6 +79,29 @@ class CellLinks:
             cell_id, "Describe", cell_peer_pb2.DescribeRequest()
         )
         return response
+
+    async def hand_over(
+        self, cell_id: int, request: cell_peer_pb2.HandOverRequest
+    ) -> cell_peer_pb2.HandOverResponse:
+        response: cell_peer_pb2.HandOverResponse = await self.call(cell_id, "HandOver", request)
+        return response
+
+    async def tunnel(self, cell_id: int, first: cell_peer_pb2.TunnelRequest) -> Tunnel:
+        address, _ = await self.connect(cell_id)
+        first.opening.envelope.CopyFrom(self.envelope(cell_id))
+        tunnel = self._tunnels.open(cell_id, address, first)
+        try:
+            try:
+                async with asyncio.timeout(ACCEPT_S):
+                    reply = (await tunnel.read()).reply
+            except (RequestError, TimeoutError):
+                self.note_failure(cell_id, address)
+                raise RequestError.of(Reason.NO_LEADER, f"cell {cell_id} did not accept the call") from None
+            self.note_reply(cell_id, address, reply)
+        except BaseException:
+            tunnel.close()
+            raise
+        return tunnel
 
     def failing_since_s(self, cell_id: int) -> float | None:
         return self._cell(cell_id).failing_since_s
@@ -152,6 +181,7 @@ class CellLinks:
 
     def connect_anew(self) -> None:
         """Makes later calls use new connections, with the current certificate."""
+        self._tunnels.retire()
         stubs, self._stubs = self._stubs, {}
         for channel, _ in stubs.values():
             task = asyncio.create_task(self._close_later(channel))
@@ -169,4 +199,5 @@ class CellLinks:
         """Closes all connections."""
         for task in self._closing:
             task.cancel()
+        await self._tunnels.close()
         await asyncio.gather(*(channel.close() for channel, _ in self._stubs.values()))

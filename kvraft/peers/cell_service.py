@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 import hmac
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any
 
 from kvraft.api.errors import RequestError
@@ -13,9 +13,11 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_peer_pb2, cell_peer_pb2_grpc
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.cells import shards
+from kvraft.node import ephemeral
 from kvraft.node.serving import Serving
 from kvraft.peers import cell_answers
 from kvraft.raft.types import Term
+from kvraft.v1 import message_pb2
 
 
 class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
@@ -51,6 +53,41 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         return await self._serve(
             request.envelope, self._node.cells.endpoint.describe, cell_peer_pb2.DescribeResponse
         )
+
+    async def HandOver(self, request: cell_peer_pb2.HandOverRequest, _context: Any) -> Any:
+        async def hand_over() -> cell_peer_pb2.HandOverResponse:
+            self._check_ready(needs_leader=True)
+            message = message_pb2.Message.FromString(request.message)
+            return ephemeral.to_members(self._node, message, request.member_ids)
+
+        return await self._serve(request.envelope, hand_over, cell_peer_pb2.HandOverResponse)
+
+    async def Tunnel(self, requests: AsyncIterator[cell_peer_pb2.TunnelRequest], context: Any) -> None:
+        frames = aiter(requests)
+        if (first := await anext(frames, None)) is None:
+            return
+
+        async def accept() -> cell_peer_pb2.TunnelResponse:
+            self._check_ready(needs_leader=first.opening.needs_leader)
+            return cell_peer_pb2.TunnelResponse()
+
+        accepted = await self._serve(first.opening.envelope, accept, cell_peer_pb2.TunnelResponse)
+        await context.write(accepted)
+        if not accepted.reply.HasField("error") and (serve := self._node.cells.on_tunnel) is not None:
+            await serve(first, frames, context.write)
+
+    def _check_ready(self, *, needs_leader: bool) -> None:
+        """Raises RequestError unless this node can act for a client. Before it has joined, it cannot verify
+        the caller's secret."""
+        node = self._node
+        if not node.cells.is_sharded or node.cells.on_tunnel is None:
+            raise RequestError.of(Reason.NO_LEADER, "this node has not joined the cluster yet")
+        if node.is_stopping:
+            raise RequestError.of(Reason.SHUTTING_DOWN)
+        if node.refusal is not None:
+            raise node.refusal
+        if node.leader_id is None or (needs_leader and not node.knows_all_committed):
+            raise RequestError.of(Reason.NOT_LEADER)
 
     async def _serve(
         self,

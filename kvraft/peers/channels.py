@@ -36,7 +36,10 @@ OPTIONS: ChannelOptions = [
 
 
 def channel(
-    address: str, credentials: CallerCredentials | None, transport: TransportSetting = "auto"
+    address: str,
+    credentials: CallerCredentials | None,
+    transport: TransportSetting = "auto",
+    limits: Limits = LIMITS,
 ) -> grpc.aio.Channel:
     """Returns a channel to a peer, with a connection of its own: identical channels would share one, and a
     snapshot would delay heartbeats. Without credentials it is plaintext."""
@@ -44,7 +47,7 @@ def channel(
         from kvraft.transport.channel import Channel
 
         pem = None if credentials is None else credentials.watched.pem
-        return cast(grpc.aio.Channel, Channel(address, pem, LIMITS))
+        return cast(grpc.aio.Channel, Channel(address, pem, limits))
     if credentials is None:
         return grpc.aio.insecure_channel(address, options=OPTIONS)
     return grpc.aio.secure_channel(address, credentials.current, options=OPTIONS)

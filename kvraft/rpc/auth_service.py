@@ -6,7 +6,8 @@ from __future__ import annotations
 
 from kvraft.machine.users import auth, keys
 from kvraft.node.serving import Serving
-from kvraft.rpc.authority import Authority, credentials_of
+from kvraft.rpc.authority import Authority
+from kvraft.rpc.callers import credentials_of
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.rights import Rights

@@ -14,12 +14,12 @@ import contextlib
 import heapq
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from operator import attrgetter
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
-from kvraft.api.authorization import ANONYMOUS, CLIENT_HEADER, token_in
+from kvraft.api.authorization import CLIENT_HEADER
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
@@ -30,19 +30,18 @@ from kvraft.machine.users import auth, keys, revocations
 from kvraft.node.serving import Serving
 from kvraft.rpc.callers import (
     EXPIRED,
-    TOKEN_CHARACTERS_MAX,
     Credentials,
     Judgement,
     LatestCredentials,
     Refused,
+    credentials_of,
+    header_of,
 )
 from kvraft.rpc.calls import Call
-from kvraft.rpc.context import CallerContext
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwks_refresh import JwksRefresher
 from kvraft.rpc.rights import Rights
 from kvraft.rpc.token_clock import expiry_time_ms
-from kvraft.transport.listeners import LOCAL
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.pace import Pace
 
@@ -53,7 +52,6 @@ FAILURES_MAX = 20
 """Failed authentications per second with one token. Further attempts are throttled without verification."""
 POLLED_CALLS_MAX = 200
 """Idle end-user calls that one `look` checks while the feature level has no revocation records."""
-_HEADER = "authorization"
 _CHANGED = Refused(Reason.CALLER_CHANGED, "the caller's permissions changed during the call")
 _THROTTLED = Refused(Reason.RATE_LIMITED, "too many requests with this invalid or expired token")
 
@@ -143,6 +141,7 @@ class Authority:
         judgement = self._rights_of(credentials)
         if isinstance(judgement, Refused) and judgement.may_be_new:
             await self._node.fresh()
+            await self._node.cells.refresh_auth()
             judgement = self.rights_of(credentials)
         if isinstance(judgement, Refused) and judgement.issuer:
             await self._refresher.demand(judgement.issuer)
@@ -158,13 +157,16 @@ class Authority:
     def _note_latest(self, call: Call, credentials: Credentials, name: str) -> None:
         """Offers a call's token to the open streams of the same client."""
         assert call.context is not None
-        client_id = _metadata(call.context, CLIENT_HEADER)
+        client_id = header_of(call.context, CLIENT_HEADER)
         if call.is_end_user and not client_id:
             return  # end users come through proxies, so a connection does not identify a client
         scope = (f"id:{client_id}" if client_id else call.connection, name)
         latest = self._latest.get(scope)
         if latest is not None:
-            latest.credentials = credentials
+            before, latest.credentials = latest.credentials, credentials
+            if latest.on_change and before != credentials:
+                for on_change in latest.on_change:
+                    on_change()
         elif call.is_stream:
             latest = self._latest[scope] = LatestCredentials(credentials, bool(client_id))
         if call.is_stream:
@@ -304,24 +306,3 @@ class Authority:
         if pace is None or pace.per_second != principal.operations_per_second:
             pace = self._paces[principal.name] = Pace(principal.operations_per_second)
         return pace
-
-
-def credentials_of(context: CallerContext) -> Credentials:
-    """Returns what a caller shows: a token if there is one, else a certificate."""
-    if (header := _metadata(context, _HEADER)) is not None:
-        token = token_in(header)
-        if token == ANONYMOUS:
-            return Credentials()
-        return Credentials(token[: TOKEN_CHARACTERS_MAX + 1], is_signed=token.count(".") == 2)
-    if context.peer().startswith(LOCAL):
-        return Credentials(is_local=True)
-    shown: Mapping[str, Iterable[bytes]] = context.auth_context()
-    names = [name.decode(errors="replace") for name in shown.get("x509_common_name", ())]
-    return Credentials(certificate=names[0] if names else "")
-
-
-def _metadata(context: CallerContext, wanted: str) -> str | None:
-    for name, value in context.invocation_metadata() or ():
-        if name == wanted and isinstance(value, str):
-            return value
-    return None

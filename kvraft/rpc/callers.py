@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
+from kvraft.api.authorization import ANONYMOUS, token_in
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import NOBODY, Caller
+from kvraft.rpc.context import CallerContext
+from kvraft.transport.listeners import LOCAL
 from kvraft.wire.pace import Pace
 
 TOKEN_CHARACTERS_MAX = 12 << 10
@@ -57,6 +61,14 @@ class Judgement(Protocol):
         ...
 
 
+class Member(Protocol):
+    """The judgement on an end user."""
+
+    def check_member(self, group_id: str) -> None:
+        """Raises RequestError unless this cell serves the group and the user is a member."""
+        ...
+
+
 class Refused:
     """The judgement on a caller who is nobody."""
 
@@ -90,3 +102,30 @@ class LatestCredentials:
     credentials: Credentials
     has_client_id: bool
     """False if the client is identified only by its connection, which a proxy may share."""
+    on_change: set[Callable[[], None]] = field(default_factory=set)
+    """Passes a new token on to the other cells that serve these streams."""
+
+
+def credentials_of(context: CallerContext) -> Credentials:
+    """Returns what a caller shows: a token if there is one, else a certificate."""
+    if (header := header_of(context, "authorization")) is not None:
+        token = token_in(header)
+        return Credentials() if token == ANONYMOUS else credentials_of_token(token)
+    if context.peer().startswith(LOCAL):
+        return Credentials(is_local=True)
+    shown: Mapping[str, Iterable[bytes]] = context.auth_context()
+    names = [name.decode(errors="replace") for name in shown.get("x509_common_name", ())]
+    return Credentials(certificate=names[0] if names else "")
+
+
+def credentials_of_token(token: str) -> Credentials:
+    """Returns the credentials of a caller who presents a token."""
+    return Credentials(token[: TOKEN_CHARACTERS_MAX + 1], is_signed=token.count(".") == 2)
+
+
+def header_of(context: CallerContext, wanted: str) -> str | None:
+    """Returns the first value of a request header."""
+    for name, value in context.invocation_metadata() or ():
+        if name == wanted and isinstance(value, str):
+            return value
+    return None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from functools import partial
 
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
@@ -14,6 +15,8 @@ from kvraft.rpc.auditing import Auditor
 from kvraft.rpc.auth_service import AuthServicer
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.cell_service import CellServicer
+from kvraft.rpc.cells import tunneled
+from kvraft.rpc.cells.router import Router
 from kvraft.rpc.client_service import ClientServicer
 from kvraft.rpc.cluster_service import ClusterServicer
 from kvraft.rpc.gate import Gate
@@ -67,6 +70,8 @@ class ClientPort:
         )
         """Where its calls enter."""
         self.gate.calls.state = lambda: node.state
+        self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
+        node.cells.on_tunnel = partial(tunneled.serve, self.gate)
         writes = Writes(node, headers)
         self.media = MediaServicer(node, headers, media or MediaSettings(), reader_timeout_s=reader_timeout_s)
         rooms: dict[str, object] = {
@@ -74,11 +79,11 @@ class ClientPort:
             "ClientService": ClientServicer(node, headers),
             "PipelineService": PipelineServicer(node, headers, self.gate, reader_timeout_s=reader_timeout_s),
             "LeaseService": LeaseServicer(node, headers, writes, reader_timeout_s=reader_timeout_s),
-            "SessionService": SessionServicer(node, headers, reader_timeout_s=reader_timeout_s),
+            "SessionService": SessionServicer(node, headers, router, reader_timeout_s=reader_timeout_s),
             "PrekeyService": PrekeyServicer(node, headers),
             "ContactService": ContactServicer(node, headers),
             "GroupService": GroupServicer(node, headers),
-            "MessageService": MessageServicer(node, headers, writes),
+            "MessageService": MessageServicer(node, headers, writes, router),
             "HistoryService": HistoryServicer(node, headers),
             "SettingsService": SettingsServicer(node, headers),
             "PushService": PushServicer(node, headers, writes),
@@ -95,7 +100,9 @@ class ClientPort:
     def _add(self, server: Server, rooms: dict[str, object], writes: Writes, batches: UnaryBatches) -> None:
         for service in client_services():
             room = rooms.get(service.name)
-            self.gate.add_registered_method_handlers(service.full_name, handlers(service, room, writes))
+            self.gate.add_registered_method_handlers(
+                service.full_name, handlers(service, room, writes, self._router.wrap)
+            )
             if isinstance(server, BatchingServer):
                 server.add_unary_handlers(batches.handlers(service, room))
         self.service_names = tuple(self.gate.names)
@@ -116,4 +123,5 @@ class ClientPort:
 
     async def stop_serving(self) -> None:
         """Lets the health service say NOT_SERVING from now on, whatever it is told."""
+        self._router.proxy.shut_down()
         await self._health.enter_graceful_shutdown()

@@ -18,13 +18,15 @@ from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.users import groups, revocations
 from kvraft.node.serving import Serving
 from kvraft.rpc.request_fields import Field, Kind, fields_of
-from kvraft.v1 import cluster_pb2, message_pb2, operation_pb2, session_pb2
+from kvraft.v1 import cluster_pb2, group_pb2, message_pb2, operation_pb2, session_pb2
 from kvraft.wire.pace import Pace
 
 if TYPE_CHECKING:
     from kvraft.rpc.jwt_verifier import TrustedKey
 
 _OF_NODES = (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM)
+_GROUP_READS = (group_pb2.GetGroupRequest, group_pb2.ListGroupMembersRequest)
+"""In a sharded cluster their handlers call `check_member`, in the cell that owns the group."""
 _OWNER_RULES = {
     "group_id": "must be a group of which the token's subject is a member",
     "lease_id": "is not allowed for end users",
@@ -118,9 +120,20 @@ class EndUser:
         named = [(field, values) for field in fields if (values := field.read(request))]
         if not named:
             raise _forbidden(fields[0].name, "is required for end users")
+        if isinstance(request, _GROUP_READS) and self._node.cells.is_sharded:
+            return
         for field, values in named:
             if not self._belongs(field, values):
                 raise _forbidden(field.name, _OWNER_RULES.get(field.name, "must be the token's subject"))
+
+    def check_member(self, group_id: str) -> None:
+        """Raises RequestError (FORBIDDEN) unless this cell serves the group and the user is a member."""
+        if not self._is_member(group_id):
+            raise _forbidden("group_id", _OWNER_RULES["group_id"])
+
+    def _is_member(self, group_id: str) -> bool:
+        node = self._node
+        return node.cells.serves(group_id) and groups.member(node.state, group_id, self.user_id) is not None
 
     def _check_device(self, request: Any) -> None:
         if isinstance(request, message_pb2.SendMessageRequest):
@@ -135,7 +148,7 @@ class EndUser:
     def _belongs(self, field: Field, values: Sequence[Any]) -> bool:
         """Returns whether all of this is the user's, or a group's to which they belong."""
         if field.name == "group_id":
-            return all(groups.member(self._node.state, each, self.user_id) is not None for each in values)
+            return all(map(self._is_member, values))
         return not values or (field.kind is Kind.USERS and set(values) == {self.user_id})
 
 

@@ -192,6 +192,10 @@ class Gate(grpc.GenericRpcHandler):
             return self._overladen
         return self._handlers.get(details.method, self._unknown)
 
+    def handler(self, path: str) -> Any:
+        """Returns the handler of a call that another cell forwards."""
+        return self._handlers.get(path, self._unknown)
+
     def unary(self, path: str) -> UnaryBehavior:
         """Returns what serves a unary call of the contract that another call carries, or refuses it."""
         handler: Any = self._handlers.get(path)

@@ -20,6 +20,7 @@ from kvraft.machine.results import ListResult
 from kvraft.node.serving import Serving
 from kvraft.rpc import batch_call, pipeline_requests
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.cells.retries import read_home
 from kvraft.rpc.context import Context
 from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.failures import request_error_of
@@ -29,7 +30,7 @@ from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.logout import wait_for_reissue
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.outbox import Outbox
-from kvraft.rpc.rules import invalid
+from kvraft.rpc.rules import check_consistency, invalid
 from kvraft.rpc.sending import send_held
 from kvraft.v1 import pipeline_pb2
 
@@ -136,6 +137,8 @@ class PipelineServicer:
     ) -> int:
         _verify_batch()
         pipeline_requests.check_reads(batch)
+        if self._node.cells.cell_id:
+            return await self._read_from_home(batch, response, outbox)
         await until_fresh(self._node, batch.consistency, batch.min_revision)
         await outbox.until_room()
         _verify_batch()
@@ -155,6 +158,28 @@ class PipelineServicer:
                 kv.key, kv.value = key, row[HEADER.size :]
                 kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row)
         return self._node.revision
+
+    async def _read_from_home(
+        self, batch: pipeline_pb2.ReadBatch, response: pipeline_pb2.PipelineResponse, outbox: Outbox
+    ) -> int:
+        check_consistency(batch.consistency, batch.min_revision)
+        await outbox.until_room()
+        self._node.cells.proxied["read"] += 1
+        found = await read_home(self._node, [keys.KV + key for key in batch.keys])
+        _verify_batch()
+        bytes_left = pipeline_requests.RESPONSE_BYTES_MAX
+        for key, row in zip(batch.keys, found.rows, strict=False):
+            if bytes_left <= 0:
+                break
+            bytes_left -= len(row.value)
+            value = response.values.add()
+            if row.HasField("value"):
+                kv = value.kv
+                kv.key, kv.value = key, row.value[HEADER.size :]
+                kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row.value)
+        for _ in batch.keys[len(response.values) :]:
+            response.values.add(omitted=True)
+        return found.revision
 
 
 def _verify_batch() -> None:

@@ -6,7 +6,7 @@ others are one command of the log (`kvraft.rpc.writes`), and need none.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 import grpc
@@ -16,6 +16,9 @@ from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from kvraft.api.operations import contract
 from kvraft.rpc.writes import TRANSLATIONS, Writes
 from kvraft.wire.servers import method_handler
+
+Wrap = Callable[[MethodDescriptor, Any], Any]
+"""Returns the handler of an RPC, given the one that serves it from this node's state."""
 
 
 class NotServedError(Exception):
@@ -29,15 +32,17 @@ def client_services() -> Iterator[ServiceDescriptor]:
 
 
 def handlers(
-    service: ServiceDescriptor, room: object, writes: Writes
+    service: ServiceDescriptor, room: object, writes: Writes, wrap: Wrap = lambda _, behavior: behavior
 ) -> Mapping[str, grpc.RpcMethodHandler[Any, Any]]:
     """Returns what serves the RPCs of a service, by their names. Raises NotServedError."""
-    return {method.name: _handler(method, room, writes) for method in service.methods}
+    return {method.name: _handler(method, room, writes, wrap) for method in service.methods}
 
 
-def _handler(method: MethodDescriptor, room: object, writes: Writes) -> grpc.RpcMethodHandler[Any, Any]:
+def _handler(
+    method: MethodDescriptor, room: object, writes: Writes, wrap: Wrap
+) -> grpc.RpcMethodHandler[Any, Any]:
     request = message_factory.GetMessageClass(method.input_type)
     behavior = getattr(room, method.name, writes if request in TRANSLATIONS else None)
     if behavior is None:
         raise NotServedError(f"{method.full_name} has no log command and no handler in {room}")
-    return method_handler(method, behavior)
+    return method_handler(method, wrap(method, behavior))

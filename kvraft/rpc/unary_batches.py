@@ -71,7 +71,9 @@ class UnaryBatches:
         operation = operations()[request]
         write = partial(self._writes.accept, operation)
         if request is kv_pb2.GetRequest:
-            return _Route(operation, request.FromString, _is_special_get, self._reads.accept)
+            # Keys are in cell 0, and only the ordinary handler can forward a call.
+            needs_task = (lambda _: True) if self._node.cells.cell_id else _is_special_get
+            return _Route(operation, request.FromString, needs_task, self._reads.accept)
         if request is message_pb2.SendMessageRequest:
             return _Route(operation, request.FromString, _is_ephemeral, write)
         # Administrative writes are rare, and a revocation delays its response.

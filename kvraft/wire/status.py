@@ -39,6 +39,25 @@ def unexpected(error: Exception, operation: str) -> RequestError:
     return RequestError.of(Reason.INTERNAL, "unexpected error; see the server log for details")
 
 
+def from_status(encoded: bytes) -> RequestError:
+    """Returns the error for which `to_status` made this value of `DETAILS_TRAILER`."""
+    status = status_pb2.Status.FromString(encoded)
+    info, retry = error_details_pb2.ErrorInfo(), error_details_pb2.RetryInfo()
+    bad_request = error_details_pb2.BadRequest()
+    for box in status.details:
+        _ = box.Unpack(info) or box.Unpack(retry) or box.Unpack(bad_request)
+    metadata = dict(info.metadata)
+    is_unapplied = metadata.pop("applied", "") == "no"
+    return RequestError(
+        Reason.__members__.get(info.reason, Reason.INTERNAL),
+        status.message,
+        field=next((violation.field for violation in bad_request.field_violations), None),
+        metadata=metadata,
+        applied="no" if is_unapplied else "unknown",
+        retry_after_ms=retry.retry_delay.ToMilliseconds(),
+    )
+
+
 def to_status(error: RequestError) -> grpc.Status:
     """Returns the gRPC status of a failed request, with its details."""
     details: list[Message] = [

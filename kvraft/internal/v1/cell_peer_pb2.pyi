@@ -120,3 +120,70 @@ class DescribeResponse(_message.Message):
     status: _cell_pb2_1.CellStatus
     joined: bool
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., status: _Optional[_Union[_cell_pb2_1.CellStatus, _Mapping]] = ..., joined: _Optional[bool] = ...) -> None: ...
+
+class TunnelRequest(_message.Message):
+    __slots__ = ("opening", "request", "is_last", "renewed_token", "has_client_id")
+    class Opening(_message.Message):
+        __slots__ = ("envelope", "method", "needs_leader", "connection", "token", "certificate", "is_local", "trace_parents")
+        ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+        METHOD_FIELD_NUMBER: _ClassVar[int]
+        NEEDS_LEADER_FIELD_NUMBER: _ClassVar[int]
+        CONNECTION_FIELD_NUMBER: _ClassVar[int]
+        TOKEN_FIELD_NUMBER: _ClassVar[int]
+        CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
+        IS_LOCAL_FIELD_NUMBER: _ClassVar[int]
+        TRACE_PARENTS_FIELD_NUMBER: _ClassVar[int]
+        envelope: CellEnvelope
+        method: str
+        needs_leader: bool
+        connection: str
+        token: str
+        certificate: str
+        is_local: bool
+        trace_parents: _containers.RepeatedScalarFieldContainer[str]
+        def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., method: _Optional[str] = ..., needs_leader: _Optional[bool] = ..., connection: _Optional[str] = ..., token: _Optional[str] = ..., certificate: _Optional[str] = ..., is_local: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ...) -> None: ...
+    OPENING_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    IS_LAST_FIELD_NUMBER: _ClassVar[int]
+    RENEWED_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    HAS_CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
+    opening: TunnelRequest.Opening
+    request: bytes
+    is_last: bool
+    renewed_token: str
+    has_client_id: bool
+    def __init__(self, opening: _Optional[_Union[TunnelRequest.Opening, _Mapping]] = ..., request: _Optional[bytes] = ..., is_last: _Optional[bool] = ..., renewed_token: _Optional[str] = ..., has_client_id: _Optional[bool] = ...) -> None: ...
+
+class TunnelResponse(_message.Message):
+    __slots__ = ("reply", "wants_requests", "response", "status")
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    WANTS_REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    wants_requests: bool
+    response: bytes
+    status: bytes
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., wants_requests: _Optional[bool] = ..., response: _Optional[bytes] = ..., status: _Optional[bytes] = ...) -> None: ...
+
+class HandOverRequest(_message.Message):
+    __slots__ = ("envelope", "message", "member_ids")
+    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_IDS_FIELD_NUMBER: _ClassVar[int]
+    envelope: CellEnvelope
+    message: bytes
+    member_ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., message: _Optional[bytes] = ..., member_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class HandOverResponse(_message.Message):
+    __slots__ = ("reply", "accepting", "blocking", "reached")
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTING_FIELD_NUMBER: _ClassVar[int]
+    BLOCKING_FIELD_NUMBER: _ClassVar[int]
+    REACHED_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    accepting: int
+    blocking: int
+    reached: int
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., accepting: _Optional[int] = ..., blocking: _Optional[int] = ..., reached: _Optional[int] = ...) -> None: ...

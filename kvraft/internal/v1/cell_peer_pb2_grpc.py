@@ -50,6 +50,16 @@ class CellPeerServiceStub:
                 request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.DescribeRequest.SerializeToString,
                 response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.DescribeResponse.FromString,
                 _registered_method=True)
+        self.Tunnel = channel.stream_stream(
+                '/kvraft.internal.v1.CellPeerService/Tunnel',
+                request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.TunnelRequest.SerializeToString,
+                response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.TunnelResponse.FromString,
+                _registered_method=True)
+        self.HandOver = channel.unary_unary(
+                '/kvraft.internal.v1.CellPeerService/HandOver',
+                request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverRequest.SerializeToString,
+                response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverResponse.FromString,
+                _registered_method=True)
 
 
 class CellPeerServiceServicer:
@@ -77,6 +87,20 @@ class CellPeerServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Tunnel(self, request_iterator, context):
+        """Serves a call of the public API with the credentials of the client that made it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def HandOver(self, request, context):
+        """Gives an ephemeral group message to the connected devices of some members.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_CellPeerServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -94,6 +118,16 @@ def add_CellPeerServiceServicer_to_server(servicer, server):
                     servicer.Describe,
                     request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.DescribeRequest.FromString,
                     response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.DescribeResponse.SerializeToString,
+            ),
+            'Tunnel': grpc.stream_stream_rpc_method_handler(
+                    servicer.Tunnel,
+                    request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.TunnelRequest.FromString,
+                    response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.TunnelResponse.SerializeToString,
+            ),
+            'HandOver': grpc.unary_unary_rpc_method_handler(
+                    servicer.HandOver,
+                    request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverRequest.FromString,
+                    response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -178,6 +212,60 @@ class CellPeerService:
             '/kvraft.internal.v1.CellPeerService/Describe',
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.DescribeRequest.SerializeToString,
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.DescribeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Tunnel(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kvraft.internal.v1.CellPeerService/Tunnel',
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.TunnelRequest.SerializeToString,
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.TunnelResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def HandOver(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.internal.v1.CellPeerService/HandOver',
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverRequest.SerializeToString,
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverResponse.FromString,
             options,
             channel_credentials,
             insecure,

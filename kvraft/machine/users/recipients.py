@@ -43,12 +43,23 @@ def _members(
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
     if groups.member(state, group_id, sender_id) is None:
         return Failed(Reason.NOT_MEMBER, name=sender_id)
+    if member_ids is not None:
+        return of_members(state, member_ids, sender_id, sender_device_id)
+    member_ids = list(groups.member_ids(state, group_id))
+    found = of_members(state, member_ids, sender_id, sender_device_id)
+    assert len(found) == len(member_ids), f"a member of group {group_id!r} is no user"
+    return found
+
+
+def of_members(
+    state: StateReader, member_ids: list[str], sender_id: str, sender_device_id: str
+) -> list[Recipient]:
+    """Returns the recipients of a group message among some members, without reading the group's rows."""
     found: list[Recipient] = []
-    for user_id in groups.member_ids(state, group_id) if member_ids is None else member_ids:
+    for user_id in member_ids:
         row = state.get(keys.user_key(user_id))
-        if row is None and member_ids is not None:
+        if row is None:
             continue  # erased, which the group has yet to learn
-        assert row is not None, f"a member of group {group_id!r} is no user"
         device_ids, blocked = _read(row)
         if user_id == sender_id:
             device_ids = tuple(device_id for device_id in device_ids if device_id != sender_device_id)

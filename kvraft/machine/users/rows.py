@@ -30,12 +30,11 @@ def has_device(state: StateReader, user_id: str, device_id: str) -> bool:
     return found is not None and find_device(found[0], device_id) is not None
 
 
-def users_after(state: StateReader, user_id: str) -> Iterator[str]:
+def users_after(state: StateReader, user_id: str, first_slot: bytes = b"") -> Iterator[str]:
     """Yields the users after this one (empty: all), slot by slot; within one, by id. Good across changes of
     the state."""
     start, end = keys.OWNED
-    if user_id:
-        start = keys.next_user(user_id)
+    start = keys.next_user(user_id) if user_id else start + first_slot
     while (row := next(state.scan(start, end), None)) is not None:
         row_key = row[0]
         if keys.kind_of_row(row_key) is keys.RowKind.USER:

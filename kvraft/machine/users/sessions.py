@@ -41,11 +41,11 @@ def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[sessi
 
 
 def of_lease(
-    state: StateReader, lease_id: int, after: tuple[str, str] | None = None
+    state: StateReader, lease_id: int, after: tuple[str, str] | None = None, first_shard: int = 0
 ) -> Iterator[tuple[str, str]]:
     """Yields user and device of each session of a lease, slot by slot, those behind the session `after`."""
     behind = keys.lease_session_key(lease_id, *after) if after else b""
-    first = keys.slot_of_row(behind) if after else 0
+    first = keys.slot_of_row(behind) if after else int.from_bytes(shards.first_slot(first_shard))
     for slot_row, _ in shards.served(state).scan(*keys.lease_slot_range(lease_id, first)):
         _, slot = keys.slot_of_lease_row(slot_row)
         start, end = keys.lease_session_range(slot, lease_id)

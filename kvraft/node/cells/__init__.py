@@ -4,6 +4,7 @@ cells         the entry point: `Serving.cells`
 router        sends each command to the cell that owns it
 remote_rows   reads rows of other cells
 endpoint      serves the calls of other cells
+tunnel        the interface that carries a client's call to another cell
 host          what the leader's tasks need from their node; the simulator has its own
 local_node    what this package needs from its node
 leading       runs the leader's tasks

@@ -15,7 +15,14 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
-from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest, ReadRowsResponse
+from kvraft.internal.v1.cell_peer_pb2 import (
+    DescribeResponse,
+    HandOverRequest,
+    HandOverResponse,
+    ReadRowsRequest,
+    ReadRowsResponse,
+    TunnelRequest,
+)
 from kvraft.machine.cells import copies, shards
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer
@@ -26,6 +33,7 @@ from kvraft.node.cells import host, router
 from kvraft.node.cells.endpoint import Endpoint
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.remote_rows import RemoteRows
+from kvraft.node.cells.tunnel import Handler, Tunnel
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.proposals import OnAnswer
 from kvraft.raft.configuration import Configuration
@@ -44,6 +52,10 @@ class Links(Protocol):
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse: ...
 
     async def describe(self, cell_id: int) -> DescribeResponse: ...
+
+    async def tunnel(self, cell_id: int, first: TunnelRequest) -> Tunnel: ...
+
+    async def hand_over(self, cell_id: int, request: HandOverRequest) -> HandOverResponse: ...
 
     def failing_since_s(self, cell_id: int) -> float | None:
         """Returns since when every call to a cell has failed, by the monotonic clock."""
@@ -70,6 +82,8 @@ class Cells:
         """Calls to other cells for clients, by kind."""
         self.on_lost_shards: set[Callable[[], None]] = set()
         """Called after this cell has stopped serving some shards."""
+        self.on_tunnel: Handler | None = None
+        """Set by the client port."""
         self._map_row: bytes | None = None
         self._map = ShardMap()
         self._changed = asyncio.Event()
@@ -106,6 +120,15 @@ class Cells:
     def owner_of(self, owner_id: str) -> int:
         """Returns the cell of a user or group by this node's map, which may be stale."""
         return self.shard_map().owners[shard_of(owner_id)] if self.is_sharded else self.cell_id
+
+    def serves_shard(self, shard: int) -> bool:
+        """Like `serves`, for a shard or HOME."""
+        table = self._node.replica.machine.shards
+        return table is None or table[shard] in shards.SERVED
+
+    def owner_of_shard(self, shard: int) -> int:
+        """Like `owner_of`, for a shard or HOME."""
+        return 0 if shard == shards.HOME or not self.is_sharded else self.shard_map().owners[shard]
 
     def shard_map(self) -> ShardMap:
         row = self.state.get(shards.MAP)

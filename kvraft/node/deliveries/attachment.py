@@ -54,6 +54,8 @@ class Outlet(Protocol):
     """The stream of a receiver, as its attachments see it."""
 
     connection: str
+    attachments: dict[int, Attachment]
+    was_interrupted: bool
 
     @property
     def is_full(self) -> bool: ...

@@ -29,6 +29,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
+from kvraft.machine.cells.shards import SERVED
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.users import queues, sessions
@@ -44,7 +46,7 @@ from kvraft.node.deliveries.acknowledgements import (
     Item,
     proposal,
 )
-from kvraft.node.deliveries.attachment import Attachment, AttachOrder, Nack
+from kvraft.node.deliveries.attachment import Attachment, AttachOrder, Nack, Outlet
 from kvraft.node.deliveries.delivery_stream import READER_TIMEOUT_MS, DeliveryStream, Stalled
 from kvraft.node.deliveries.events import (
     AckConfirmed,
@@ -73,6 +75,7 @@ _ENDS = {
 _SUPERSEDED = "another session of the device took over; open a new session to receive here"
 _ATTACHED_AGAIN = "a newer attachment of the device, on this or another stream, replaced this one"
 _NOT_LEADER = "this node is not the leader; attach at the leader"
+INTERRUPTED = "the leader that serves a device of this stream has changed; attach again"
 
 
 class DeliveryHub:
@@ -165,6 +168,11 @@ class DeliveryHub:
         """Tells receivers of the queues and sessions that an applied entry touched."""
         if not self._by_device:
             return
+        if touched.lost_shards:
+            table = self._replica.machine.shards or b""
+            for (user_id, _), each in list(self._by_device.items()):
+                if table[shard_of(user_id)] not in SERVED:
+                    self.interrupt(each.stream)
         for device in touched.queues:
             attachment = self._by_device.get(device)
             if attachment is not None:
@@ -183,8 +191,15 @@ class DeliveryHub:
         """Ends all attachments: this node does not lead; `leader_id` does, if it is not 0."""
         self._gathering.clear()
         for attachment in list(self._by_device.values()):
+            attachment.stream.was_interrupted = True
             self._end(attachment, Reason.NOT_LEADER, _NOT_LEADER, leader_id=leader_id)
         self._delivered.clear()
+
+    def interrupt(self, stream: Outlet) -> None:
+        """Ends a stream's attachments as a failover does, because another cell serves one of its devices."""
+        stream.was_interrupted = True
+        for attachment in list(stream.attachments.values()):
+            self._end(attachment, Reason.NOT_LEADER, INTERRUPTED, leader_id=self._replica.leader_id or 0)
 
     def shut_down(self, why: str = "this node is stopping") -> None:
         """Ends every attachment and every stream; new ones end at once, until `reopen`."""
@@ -442,6 +457,9 @@ class DeliveryHub:
                 attachment.deliver_again(refusal.seq)
 
     def _acknowledgement_refused(self, attachment: Attachment, failed: Failed) -> None:
+        if failed.reason in (Reason.SHARD_MOVING, Reason.SHARD_MOVED):
+            self.interrupt(attachment.stream)
+            return
         error = request_error(failed)
         superseded = failed.reason is Reason.SESSION_SUPERSEDED
         self._end(attachment, error.reason, str(error), failed=superseded)

@@ -37,6 +37,7 @@ class DeliveryStream:
         "due",
         "has_ended",
         "on_ready",
+        "was_interrupted",
     )
 
     def __init__(
@@ -53,6 +54,8 @@ class DeliveryStream:
         self.has_ended = False
         """No attachment begins any more."""
         self.on_ready = on_ready
+        self.was_interrupted = False
+        """Set when its attachments are closed with NOT_LEADER, for those that it has in other cells."""
 
     def take(self) -> StreamEvent | None:
         """Returns what is to be sent next. Raises StorageError."""

@@ -14,6 +14,7 @@ Reads use the node's local state at the requested consistency level.
     queue_pages                        pagination of queues and dead letters
     receive_service, pulling           message delivery by stream or by pull
     receive_frames                     the responses of a delivery stream
+    receive_relay, remote_presence     the parts of a stream that other cells serve
     ephemeral                          messages that are never stored
     session_watch                      streams of session events
     presence_watch                     streams of presence changes

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from datetime import timedelta
 
@@ -18,14 +18,16 @@ from kvraft.machine.users import audit, keys, media_rows
 from kvraft.machine.users.check import StateCheck
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
+from kvraft.rpc.freshness import check_served
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
 from kvraft.rpc.users import admin_requests
-from kvraft.rpc.users.export import export_lines
+from kvraft.rpc.users.export import export_across_cells, export_lines
 from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, common_pb2
 
 SLICE_ROWS = 100
@@ -56,12 +58,30 @@ class AdminServicer(UserService):
         # anybody sees a line.
         with self._node.views.admit() as take_view:
             await self._node.write(write.command, grows_state=write.grows_state)
+            check_served(self._node)
             header = self._header()
             with closing(take_view()) as view:
-                lines = export_lines(view, request.user_id, user_of(view, request.user_id))
-                while piece := _next_lines(lines):
+                async for piece in self._export(view, request.user_id):
                     response = admin_pb2.ExportUserResponse(header=header, lines=piece)
                     await send(context, response, self._reader_timeout_s)
+
+    async def _export(self, view: StateReader, user_id: str) -> AsyncIterator[bytes]:
+        """Yields the export in pieces of whole lines."""
+        user = user_of(view, user_id)
+        if not self._node.cells.is_sharded:
+            lines = export_lines(view, user_id, user)
+            while piece := _next_lines(lines):
+                yield piece
+            return
+        taken, rows = bytearray(), 0
+        async for line in export_across_cells(view, user_id, user, self._read):
+            taken += line
+            rows += 1
+            if rows >= SLICE_ROWS or len(taken) >= SLICE_BYTES:
+                yield bytes(taken)
+                taken, rows = bytearray(), 0
+        if taken:
+            yield bytes(taken)
 
     async def GetErasure(
         self, request: admin_pb2.GetErasureRequest, _context: Context

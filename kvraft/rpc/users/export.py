@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from google.protobuf.json_format import MessageToDict
@@ -29,24 +30,55 @@ from kvraft.machine.users import (
     queues,
     sessions,
 )
+from kvraft.machine.users.history_rows import Place
 from kvraft.machine.users.queue_rows import EntryRow, QueueRow
 from kvraft.storage.interfaces import StateReader
 
 Line = tuple[str, dict[str, Any]]
 """Kind and fields."""
+Part = Callable[[StateReader], tuple[list[Line], "Part | None"]]
+"""Reads a bounded number of lines from a group's rows, which may be in another cell, and returns the rest."""
+Read = Callable[[Part], Awaitable[tuple[list[Line], Part | None]]]
+ENTRIES_MAX, ENTRY_BYTES_MAX = 100, 1 << 20
+"""In one part."""
 
 
 def export_lines(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[bytes]:
     """Yields the export of a user, whose row is `user`, line by line. Of a state that stays as it is: a
     view."""
     counts = Counter[str]()
-    for kind, fields in _items(state, user_id, user):
-        counts[kind] += 1
-        yield _line(kind, fields)
+    for item in _items(state, user_id, user):
+        lines, part = ([item], None) if isinstance(item, tuple) else item(state)
+        yield from _counted(lines, counts)
+        while part is not None:
+            lines, part = part(state)
+            yield from _counted(lines, counts)
     yield _line("end", {"counts": dict(counts)})
 
 
-def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[Line]:
+async def export_across_cells(
+    state: StateReader, user_id: str, user: row_pb2.UserRow, read: Read
+) -> AsyncIterator[bytes]:
+    """Like `export_lines`, but reads the rows of groups through `read`, at later revisions."""
+    counts = Counter[str]()
+    for item in _items(state, user_id, user):
+        lines, part = ([item], None) if isinstance(item, tuple) else await read(item)
+        for line in _counted(lines, counts):
+            yield line
+        while part is not None:
+            lines, part = await read(part)
+            for line in _counted(lines, counts):
+                yield line
+    yield _line("end", {"counts": dict(counts)})
+
+
+def _counted(lines: list[Line], counts: Counter[str]) -> Iterator[bytes]:
+    for kind, fields in lines:
+        counts[kind] += 1
+        yield _line(kind, fields)
+
+
+def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[Line | Part]:
     yield "user", _user(user_id, user)
     for device in user.devices:
         yield "device", _fields(device)
@@ -58,15 +90,7 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
     for blocked in blocks.scan(state, user_id):
         yield "blocked", _fields(blocked)
     for group_id in groups.of_user(state, user_id):
-        group, member = groups.find(state, group_id), groups.member(state, group_id, user_id)
-        yield (
-            "group",
-            {
-                "group_id": group_id,
-                "title": "" if group is None else group.title,
-                **({} if member is None else _fields(member)),
-            },
-        )
+        yield partial(_group, user_id, group_id)
     for device in user.devices:
         yield from _prekeys(state, user_id, device.device_id)
         yield from _queue(state, user_id, device.device_id)
@@ -79,15 +103,37 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
         yield "media", _fields(media)
 
 
-def _history(state: StateReader, user_id: str) -> Iterator[Line]:
+def _group(user_id: str, group_id: str, state: StateReader) -> tuple[list[Line], None]:
+    group, member = groups.find(state, group_id), groups.member(state, group_id, user_id)
+    fields = {"group_id": group_id, "title": "" if group is None else group.title}
+    return [("group", fields if member is None else fields | _fields(member))], None
+
+
+def _history(state: StateReader, user_id: str) -> Iterator[Part]:
     for _, place in conversations.by_activity(state, user_id):
-        if (conversation := conversations.find(state, place)) is not None:
-            summary = conversation.summary()
-            summary.ClearField("last_entry")
-            yield "conversation", _fields(summary)
-            name = {"group_id": summary.group_id} if summary.group_id else {"peer_id": summary.peer_id}
-            for entry in conversation.entries():
-                yield "history_entry", {**name, **_fields(conversations.shown(entry))}
+        yield partial(_conversation, place)
+
+
+def _conversation(place: Place, state: StateReader) -> tuple[list[Line], Part | None]:
+    if (conversation := conversations.find(state, place)) is None:
+        return [], None
+    summary = conversation.summary()
+    summary.ClearField("last_entry")
+    name = {"group_id": summary.group_id} if summary.group_id else {"peer_id": summary.peer_id}
+    rest = partial(_entries, place, name, 0, conversation.view.last_revision)
+    return [("conversation", _fields(summary))], rest
+
+
+def _entries(
+    place: Place, name: dict[str, str], after: int, through: int, state: StateReader
+) -> tuple[list[Line], Part | None]:
+    conversation, lines, size_bytes = conversations.find(state, place), list[Line](), 0
+    for entry in () if conversation is None else conversation.entries(after, through):
+        lines.append(("history_entry", {**name, **_fields(conversations.shown(entry))}))
+        size_bytes += len(entry.message)
+        if len(lines) == ENTRIES_MAX or size_bytes >= ENTRY_BYTES_MAX:
+            return lines, partial(_entries, place, name, entry.revision, through)
+    return lines, None
 
 
 def _user(user_id: str, user: row_pb2.UserRow) -> dict[str, Any]:

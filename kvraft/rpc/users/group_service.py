@@ -4,9 +4,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import cast
+
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import groups
+from kvraft.rpc.callers import Member
+from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import Context
 from kvraft.rpc.pages import Page
 from kvraft.rpc.users.checks import check_group_id, check_user_id
@@ -25,6 +30,7 @@ class GroupServicer(UserService):
     ) -> group_pb2.GetGroupResponse:
         check_group_id("group_id", request.group_id)
         state = await self._fresh(request.consistency, request.min_revision)
+        self._check_member(request.group_id)
         return group_pb2.GetGroupResponse(header=self._header(), group=_group(state, request.group_id))
 
     async def ListGroupMembers(
@@ -33,6 +39,7 @@ class GroupServicer(UserService):
         check_group_id("group_id", request.group_id)
         page = Page(request, "ListGroupMembers", request.group_id)
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        self._check_member(request.group_id)
         _group(state, request.group_id)
         header = self._header()
         members, token = page.take(
@@ -51,16 +58,20 @@ class GroupServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
         user_of(state, request.user_id)
         header = self._header()
-        found, token = page.take(
-            (
-                _of_user(state, group_id, request.user_id)
-                for group_id in groups.of_user(state, request.user_id, page.after_id)
-            ),
-            header.revision,
-            size_of=UserGroup.ByteSize,
-            last_of=lambda group: group.group_id,
+        found, token = await self._read(
+            lambda rows: page.take(
+                _of_user(rows, request.user_id, page.after_id),
+                header.revision,
+                size_of=UserGroup.ByteSize,
+                last_of=lambda group: group.group_id,
+            )
         )
         return group_pb2.ListUserGroupsResponse(header=header, groups=found, next_page_token=token)
+
+    def _check_member(self, group_id: str) -> None:
+        """Completes the authorization of an end user, for which only the group's cell has the rows."""
+        if self._node.cells.is_sharded and (call := CALL.get()).is_end_user:
+            cast(Member, call.judgement).check_member(group_id)
 
 
 def _group(state: StateReader, group_id: str) -> group_pb2.Group:
@@ -70,7 +81,10 @@ def _group(state: StateReader, group_id: str) -> group_pb2.Group:
     return group
 
 
-def _of_user(state: StateReader, group_id: str, user_id: str) -> group_pb2.ListUserGroupsResponse.UserGroup:
-    member = groups.member(state, group_id, user_id)
-    assert member is not None, f"user {user_id!r} is in group {group_id!r}, which has no such member"
-    return UserGroup(group_id=group_id, role=member.role, join_revision=member.join_revision)
+def _of_user(
+    state: StateReader, user_id: str, after: str
+) -> Iterator[group_pb2.ListUserGroupsResponse.UserGroup]:
+    for group_id in groups.of_user(state, user_id, after):
+        # A removal reaches the user's shard after the group's.
+        if (member := groups.member(state, group_id, user_id)) is not None:
+            yield UserGroup(group_id=group_id, role=member.role, join_revision=member.join_revision)

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import islice
 
 from kvraft.api.errors import RequestError
@@ -17,6 +18,7 @@ from kvraft.rpc.rules import invalid
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.history_requests import check_conversation
 from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import history_pb2, settings_pb2
 
 _REVISION_BYTES = 8
@@ -33,7 +35,12 @@ class HistoryServicer(UserService):
         page = Page(request, "ListConversations", request.user_id)
         if len(page.after) > _POSITION_BYTES_MAX:
             raise unknown_token()
-        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        await self._fresh(request.consistency, request.min_revision, page.revision)
+        return await self._read(partial(self._conversations, request, page))
+
+    def _conversations(
+        self, request: history_pb2.ListConversationsRequest, page: Page, state: StateReader
+    ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
         response = history_pb2.ListConversationsResponse(header=self._header())
         size_bytes, last = 0, b""
@@ -56,8 +63,13 @@ class HistoryServicer(UserService):
         self, request: history_pb2.GetConversationRequest, _context: Context
     ) -> history_pb2.GetConversationResponse:
         check_conversation(request)
+        await self._fresh(request.consistency, request.min_revision)
+        return await self._read(partial(self._conversation, request))
+
+    def _conversation(
+        self, request: history_pb2.GetConversationRequest, state: StateReader
+    ) -> history_pb2.GetConversationResponse:
         user_id, group_id = request.user_id, request.group_id
-        state = await self._fresh(request.consistency, request.min_revision)
         user_of(state, user_id)
         conversation = conversations.find(state, history_rows.view_of(user_id, request.peer_id, group_id))
         if conversation is None:
@@ -82,14 +94,20 @@ class HistoryServicer(UserService):
         page = Page(request, "ListHistory", *names, str(is_forward))
         if len(page.after) not in (0, _REVISION_BYTES):
             raise unknown_token()
+        await self._fresh(request.consistency, request.min_revision, page.revision)
+        return await self._read(partial(self._history, request, page))
+
+    def _history(
+        self, request: history_pb2.ListHistoryRequest, page: Page, state: StateReader
+    ) -> history_pb2.ListHistoryResponse:
         start = int.from_bytes(page.after) or request.from_revision
-        state = await self._fresh(request.consistency, request.min_revision, page.revision)
         user_of(state, request.user_id)
         header = self._header()
-        conversation = conversations.find(state, history_rows.view_of(*names))
+        place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
+        conversation = conversations.find(state, place)
         if conversation is None:
             return history_pb2.ListHistoryResponse(header=header)
-        if is_forward:
+        if request.direction == history_pb2.HISTORY_DIRECTION_FORWARD:
             entries = conversation.entries(start)
         else:
             entries = conversation.entries(0, start - 1 if start else None, reverse=True)

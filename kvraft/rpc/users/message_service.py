@@ -19,6 +19,8 @@ from kvraft.machine.users.rows import has_device
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.rpc import rules
+from kvraft.rpc.cells.lists import list_across_cells
+from kvraft.rpc.cells.router import Router
 from kvraft.rpc.context import Context
 from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.header import ResponseHeaders
@@ -32,27 +34,34 @@ from kvraft.rpc.users.user_service import UserService
 from kvraft.v1 import message_pb2, user_data_pb2
 from kvraft.wire.status import code_number
 
+_LIST_QUEUES = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ListQueues"]
+
 
 class MessageServicer(UserService):
     """Serves the messages of one node."""
 
     def __init__(
-        self, node: Serving, headers: ResponseHeaders, write: Callable[[Message], Awaitable[Any]]
+        self,
+        node: Serving,
+        headers: ResponseHeaders,
+        write: Callable[[Message], Awaitable[Any]],
+        router: Router,
     ) -> None:
         """`write` serves requests that are one command of the log."""
         super().__init__(node, headers)
         self._write = write
         self._batches = BatchWriter(node)
-        self._receive = ReceiveService(node, headers)
+        self._receive = ReceiveService(node, headers, router.proxy)
+        self._router = router
 
     # --- sending ------------------------------------------------------------------------------
 
     async def SendMessage(
-        self, request: message_pb2.SendMessageRequest, _context: Context
+        self, request: message_pb2.SendMessageRequest, context: Context
     ) -> message_pb2.SendMessageResponse:
         if request.ephemeral:
             check_send(request)
-            return ephemeral.hand_over(self._node, self._headers, request)
+            return await ephemeral.send(self._router, self._headers, request, context)
         response: message_pb2.SendMessageResponse = await self._write(request)
         return response
 
@@ -116,6 +125,19 @@ class MessageServicer(UserService):
         )
 
     async def ListQueues(
+        self, request: message_pb2.ListQueuesRequest, context: Context
+    ) -> message_pb2.ListQueuesResponse:
+        response: message_pb2.ListQueuesResponse = await list_across_cells(
+            self._router,
+            _LIST_QUEUES,
+            self._queues_here,
+            request,
+            context,
+            span_of=lambda each: QueuePage(each).span,
+        )
+        return response
+
+    async def _queues_here(
         self, request: message_pb2.ListQueuesRequest, _context: Context
     ) -> message_pb2.ListQueuesResponse:
         page = QueuePage(request)

@@ -7,14 +7,16 @@ The events of a hidden user therefore affect neither the content nor the schedul
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from kvraft.api import errors
 from kvraft.machine.users.presence import Presence, presence
 from kvraft.node.serving import Serving
+from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.sending import send
+from kvraft.rpc.users.remote_presence import RemotePresence
 from kvraft.rpc.users.session_requests import watched_users
 from kvraft.v1 import session_pb2
 
@@ -32,9 +34,12 @@ def presence_message(user_id: str, seen: Presence) -> session_pb2.GetPresenceRes
 class PresenceWatch:
     """Serves the presence subscriptions of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+    def __init__(
+        self, node: Serving, headers: ResponseHeaders, proxy: Proxy, *, reader_timeout_s: float
+    ) -> None:
         self._node = node
         self._headers = headers
+        self._proxy = proxy
         self._reader_timeout_s = reader_timeout_s
 
     async def serve(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
@@ -44,12 +49,21 @@ class PresenceWatch:
         sent: dict[str, Presence] = {}
         due_s = 0.0
         await node.fresh()
-        with node.watches.presence.subscribe(request.viewer_id, user_ids, ready.set) as subscription:
+        with (
+            node.watches.presence.subscribe(request.viewer_id, user_ids, ready.set) as subscription,
+            closing(RemotePresence(node, self._proxy, request.viewer_id, subscription.mark)) as remote,
+        ):
             while True:
                 if node.watches.is_shut:
                     raise errors.shutting_down()
                 ready.clear()
-                response = self._changes(request.viewer_id, subscription.take() if sent else user_ids, sent)
+                changed = subscription.take() if sent else user_ids
+                if node.cells.is_sharded:
+                    remote.follow(changed)
+                    if not sent and None in remote.seen.values():
+                        await ready.wait()  # the first response has every user
+                        continue
+                response = self._changes(request.viewer_id, changed, sent, remote.seen)
                 if response.presences or clock() >= due_s:
                     await send(context, response, self._reader_timeout_s)
                     due_s = clock() + IDLE_INTERVAL_S
@@ -60,14 +74,18 @@ class PresenceWatch:
                     await node.fresh()  # an isolated node fails here instead of serving old state forever
 
     def _changes(
-        self, viewer_id: str, user_ids: list[str], sent: dict[str, Presence]
+        self,
+        viewer_id: str,
+        user_ids: list[str],
+        sent: dict[str, Presence],
+        remote: dict[str, Presence | None],
     ) -> session_pb2.WatchPresenceResponse:
         """Returns the entries that differ from `sent`, and updates it."""
         state = self._node.state
         response = session_pb2.WatchPresenceResponse(header=self._headers.at(self._node.revision))
         for user_id in user_ids:
-            seen = presence(state, user_id, viewer_id)
-            if sent.get(user_id) != seen:
+            seen = remote[user_id] if user_id in remote else presence(state, user_id, viewer_id)
+            if seen is not None and sent.get(user_id) != seen:
                 sent[user_id] = seen
                 response.presences.append(presence_message(user_id, seen))
         return response

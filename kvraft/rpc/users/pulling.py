@@ -10,6 +10,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users import queues
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.node.serving import Serving
+from kvraft.rpc.freshness import check_served
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.meters import idle
 from kvraft.rpc.users.receive_requests import PULL_WAIT_S_MAX, pull_size, seconds
@@ -53,6 +54,7 @@ def _look(
     node: Serving, request: message_pb2.PullMessagesRequest, size: int
 ) -> message_pb2.PullMessagesResponse:
     """Returns the messages that are there. Nothing is awaited, so that they are of one revision."""
+    check_served(node)
     state, clock_ms = node.state, node.clock_ms
     user_id, device_id = request.user_id, request.device_id
     found = find_user(state, user_id)

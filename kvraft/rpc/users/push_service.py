@@ -5,12 +5,15 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from google.protobuf.message import Message
 
 from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine.users import push_feed
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
@@ -23,6 +26,8 @@ from kvraft.v1 import push_pb2
 
 POLL_S = 0.05
 """How often a waiting call reads the local feed. Polling keeps wake-ups out of the send path."""
+OTHER_CELLS_TURNS = 4
+"""The feeds of other cells are read at every fourth poll."""
 
 
 class PushServicer(UserService):
@@ -57,10 +62,13 @@ class PushServicer(UserService):
         ends_at_s = loop.time() + request.wait.ToMilliseconds() / 1_000
         is_numbered = request.HasField("request_id")
         await self._node.fresh()
-        while True:
+        for turn in itertools.count():
             is_over = loop.time() >= ends_at_s
+            is_ready = next(push_feed.ready(self._node.state), None) is not None
+            if not is_ready and self._node.cells.is_sharded and (is_over or turn % OTHER_CELLS_TURNS == 0):
+                is_ready = await self._is_ready_elsewhere()
             # An idle worker writes nothing, unless it may be retrying a request that has a stored response.
-            if next(push_feed.ready(self._node.state), None) is not None or (is_over and is_numbered):
+            if is_ready or (is_over and is_numbered):
                 response: push_pb2.LeasePushEntriesResponse = await self._write(request)
                 # A request ID can be used once, even if another worker was faster.
                 if response.entries or is_over or is_numbered:
@@ -70,4 +78,28 @@ class PushServicer(UserService):
             with idle():
                 await asyncio.sleep(POLL_S)
             if self._node.is_stopping:
-                raise errors.shutting_down()
+                break
+        raise errors.shutting_down()
+
+    async def _is_ready_elsewhere(self) -> bool:
+        """Returns whether the feed of another cell has an entry. A cell that does not respond has none."""
+        cells = self._node.cells
+        start, end = push_feed.READY
+
+        async def is_ready(cell_id: int) -> bool:
+            request = ReadRowsRequest(ranges=[{"start": start, "end": end, "limit": 1}])
+            try:
+                return bool((await cells.read_rows(cell_id, request)).pages[0].rows)
+            except RequestError:
+                return False
+
+        others = set(cells.shard_map().owners) - {cells.cell_id}
+        tasks = [asyncio.create_task(is_ready(cell_id)) for cell_id in others]
+        try:
+            for task in asyncio.as_completed(tasks):
+                if await task:
+                    return True
+            return False
+        finally:
+            for each in tasks:
+                each.cancel()

@@ -12,8 +12,11 @@ from kvraft.api.limits import (
     PAGE_SIZE_MAX,
 )
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import SHARDS, shard_of
+from kvraft.machine.cells import shards
 from kvraft.machine.users import queues
 from kvraft.machine.users.rows import find_user, has_device, users_after
+from kvraft.rpc.cells.lists import Span
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
 from kvraft.rpc.users import message_responses
@@ -29,7 +32,7 @@ _SEQ = struct.Struct(">Q")
 class QueuePage:
     """What ListQueues asks for. A page begins after a device, and looks at 1,000 queues at most."""
 
-    __slots__ = ("_after", "_only_nonempty", "_page", "_user_id", "revision")
+    __slots__ = ("_after", "_only_nonempty", "_page", "_user_id", "revision", "span")
 
     def __init__(self, request: message_pb2.ListQueuesRequest) -> None:
         """Raises RequestError."""
@@ -38,7 +41,8 @@ class QueuePage:
         self._user_id = request.user_id
         self._only_nonempty = request.only_nonempty
         self._page = Page(request, "ListQueues", request.user_id, str(request.only_nonempty))
-        user, _, device = self._page.after.partition(b"\0")
+        self.span = Span(self._page, request.user_id)
+        user, _, device = self.span.after.partition(b"\0")
         if len(device) > DEVICE_ID_BYTES_MAX:
             raise unknown_token()
         self._after = last_id(user), last_id(device)
@@ -49,23 +53,26 @@ class QueuePage:
         """Returns the queues of the page of a state at `revision`, and the token of the next one. Raises
         RequestError."""
         found: list[message_pb2.Queue] = []
-        last = ""
-        for looked, (user_id, device_id) in enumerate(self._devices(state)):
+        last, end = "", self.span.end(state)
+        for looked, (user_id, device_id) in enumerate(self._devices(state, end)):
             if len(found) == self._page.size or looked == PAGE_SIZE_MAX:
                 return found, self._page.token(revision, last)
             last = f"{user_id}\0{device_id}"
             row = queues.find(state, user_id, device_id)
             if not self._only_nonempty or row.live or row.scheduled or row.dead_letters:
                 found.append(message_responses.queue(user_id, device_id, row))
-        return found, ""
+        return found, self.span.token(revision, end)
 
-    def _devices(self, state: StateReader) -> Iterator[tuple[str, str]]:
+    def _devices(self, state: StateReader, end_shard: int) -> Iterator[tuple[str, str]]:
         """Yields all devices of the page and those after it."""
         user_id, device_id = self._after
         if self._user_id:
             user_of(state, self._user_id)
         first = self._user_id or user_id
-        for user in chain((first,) if first else (), () if self._user_id else users_after(state, first)):
+        others = () if self._user_id else users_after(state, first, shards.first_slot(self.span.first))
+        for user in chain((first,) if first else (), others):
+            if end_shard < SHARDS and shard_of(user) >= end_shard:
+                return
             found = find_user(state, user)
             if found is not None:
                 devices = sorted(device.device_id for device in found[0].devices)

@@ -20,12 +20,15 @@ from kvraft.node.deliveries.events import (
 from kvraft.node.serving import Serving
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.cells.proxy import Proxy
+from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.read_ahead import ReadAhead
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
 from kvraft.rpc.users.receive_frames import next_response
+from kvraft.rpc.users.receive_relay import Relay
 from kvraft.rpc.users.receive_requests import attach_order, checked_acknowledgement
 from kvraft.v1 import message_pb2
 
@@ -33,7 +36,8 @@ from kvraft.v1 import message_pb2
 class ReceiveService:
     """Serves the receivers of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders, proxy: Proxy) -> None:
+        self._proxy = proxy
         self._node = node
         self._headers = headers
 
@@ -44,18 +48,30 @@ class ReceiveService:
         and nothing is attached. Raises RequestError."""
         ready, has_room = asyncio.Event(), asyncio.Event()
         stream = self._node.deliveries.open_stream(ready.set)
-        reader = asyncio.create_task(self._read(requests, stream, has_room))
+        writing = asyncio.Lock()
+
+        async def send_one(response: message_pb2.ReceiveMessagesResponse) -> None:
+            async with writing:
+                # The hub closes who does not read; for as long again they may take what tells them so.
+                await send(context, response, 2 * READER_TIMEOUT_MS / 1000)
+
+        relay = Relay(self._node, self._proxy, stream, send_one)
+        reader = asyncio.create_task(self._read(requests, stream, relay, has_room))
         reader.add_done_callback(lambda _: ready.set())
         try:
             while True:
                 ready.clear()
                 while (response := next_response(stream, self._headers)) is not None:
                     has_room.set()
-                    # The hub closes who does not read; for as long again they may take what tells them so.
-                    await send(context, response, 2 * READER_TIMEOUT_MS / 1000)
+                    if relay.attachments:
+                        relay.follow_hub()
+                    await send_one(response)
+                if relay.failure is not None:
+                    raise relay.failure
                 if stream.has_ended:
+                    await relay.leave()
                     return
-                if reader.done() and (reader.exception() is not None or not stream.attachments):
+                if reader.done() and (reader.exception() is not None or not (stream.attachments or relay)):
                     reader.result()
                     return
                 await ready.wait()
@@ -64,12 +80,14 @@ class ReceiveService:
             # What breaks off here may have something to be proposed.
             self._node.wake()
             reader.cancel()
+            relay.close()
             await asyncio.wait((reader,))
 
     async def _read(
         self,
         requests: AsyncIterator[message_pb2.ReceiveMessagesRequest],
         stream: DeliveryStream,
+        relay: Relay,
         has_room: asyncio.Event,
     ) -> None:
         """Reads commands, but not of a client that does not read the answers: HTTP/2 holds it back."""
@@ -82,13 +100,16 @@ class ReceiveService:
                     unready = await frames.during(self._until_ready())
                 for request in taken:
                     await _until_room(stream, has_room)
+                    if relay.attachments:
+                        await relay.until_room()
                     CALL.get().verify()
-                    self._carry_out_all(request, stream, unready)
+                    self._carry_out_all(request, stream, relay, unready)
 
     def _carry_out_all(
         self,
         request: message_pb2.ReceiveMessagesRequest,
         stream: DeliveryStream,
+        relay: Relay,
         unready: RequestError | None,
     ) -> None:
         deliveries = self._node.deliveries
@@ -97,7 +118,7 @@ class ReceiveService:
         due_ms = deliveries.deadline_ms
         for command in request.commands:
             try:
-                self._carry_out(command, stream, unready)
+                self._carry_out(command, stream, relay, unready)
             except RequestError as error:
                 stream.queue(CommandRefused(_attachment_id(command), error))
         if deliveries.deadline_ms < due_ms:
@@ -114,7 +135,11 @@ class ReceiveService:
         return None
 
     def _carry_out(
-        self, command: message_pb2.ReceiveCommand, stream: DeliveryStream, unready: RequestError | None
+        self,
+        command: message_pb2.ReceiveCommand,
+        stream: DeliveryStream,
+        relay: Relay,
+        unready: RequestError | None,
     ) -> None:
         """Raises RequestError if it breaks a rule: it is answered by itself, and the others go on."""
         deliveries = self._node.deliveries
@@ -123,7 +148,10 @@ class ReceiveService:
             raise invalid("command", "is empty; set `attach`, `acknowledge` or `detach`")
         asked = getattr(command, kind)
         gate.admit_part(asked)
+        is_relayed = asked.attachment_id in relay.attachments if relay.attachments else False
         match kind:
+            case "attach" if is_relayed or not self._node.cells.serves(asked.user_id):
+                _attach_elsewhere(asked, stream, relay)
             case "attach" if unready is not None:
                 leader_id = self._node.leader_id or 0
                 stream.queue(Closed(command.attach.attachment_id, Reason.NOT_LEADER, str(unready), leader_id))
@@ -134,6 +162,8 @@ class ReceiveService:
                     stream.queue(Closed(command.attach.attachment_id, error.reason, str(error)))
                 else:
                     deliveries.attach(stream, order)
+            case "acknowledge" | "detach" if is_relayed:
+                relay.forward(asked.attachment_id, command)
             case "acknowledge":
                 seqs, nacks = checked_acknowledgement(asked)
                 deliveries.acknowledge(
@@ -141,6 +171,22 @@ class ReceiveService:
                 )
             case "detach":
                 deliveries.detach(stream, command.detach.attachment_id)
+
+
+def _attach_elsewhere(
+    attach: message_pb2.ReceiveCommand.Attach, stream: DeliveryStream, relay: Relay
+) -> None:
+    attachment_id = attach.attachment_id
+    if attachment_id in relay.attachments or attachment_id in stream.attachments:
+        raise invalid("attach.attachment_id", f"is {attachment_id}, which is already in use on this stream")
+    try:
+        attach_order(attach)
+        if is_tunneled():
+            raise RequestError.of(Reason.SHARD_MOVED)
+    except RequestError as error:
+        stream.queue(Closed(attachment_id, error.reason, str(error)))
+    else:
+        relay.attach(attach)
 
 
 async def _until_room(stream: DeliveryStream, has_room: asyncio.Event) -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from kvraft.api.limits import DEVICE_ID_BYTES_MAX
 from kvraft.machine.users import keys
 from kvraft.node.watches.watched_keys import RowRange
+from kvraft.rpc.cells.lists import Span
 from kvraft.rpc.lease_requests import check_lease_id
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
@@ -108,6 +109,7 @@ class SessionPage:
     page: Page
     after: tuple[str, str] | None
     """User and device of the last session of the page before; None: this is the first."""
+    span: Span
 
     @classmethod
     def of(cls, request: session_pb2.ListSessionsRequest) -> SessionPage:
@@ -120,11 +122,13 @@ class SessionPage:
             case _:
                 raise invalid("owner", "is not set; set `user_id` or `lease_id`")
         page = Page(request, "ListSessions", request.user_id, str(request.lease_id))
+        span = Span(page, request.user_id)
         return cls(
             user_id=request.user_id,
             lease_id=request.lease_id,
             page=page,
-            after=_device_of_token(page.after) if page.after else None,
+            after=_device_of_token(page.after) if span.after else None,
+            span=span,
         )
 
 

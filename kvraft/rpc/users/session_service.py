@@ -5,12 +5,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import takewhile
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
 from kvraft.machine.users import sessions
 from kvraft.machine.users.presence import presence
 from kvraft.node.serving import Serving
+from kvraft.rpc.cells.lists import list_across_cells
+from kvraft.rpc.cells.retries import read_home
+from kvraft.rpc.cells.router import Router
+from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.checks import check_user_id
@@ -21,14 +27,19 @@ from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2
 
+_LIST = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["ListSessions"]
+
 
 class SessionServicer(UserService):
     """Serves the sessions of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+    def __init__(
+        self, node: Serving, headers: ResponseHeaders, router: Router, *, reader_timeout_s: float
+    ) -> None:
         super().__init__(node, headers)
+        self._router = router
         self._watch = SessionWatch(node, headers, reader_timeout_s=reader_timeout_s)
-        self._presence = PresenceWatch(node, headers, reader_timeout_s=reader_timeout_s)
+        self._presence = PresenceWatch(node, headers, router.proxy, reader_timeout_s=reader_timeout_s)
 
     async def ListDevices(
         self, request: session_pb2.ListDevicesRequest, _context: Context
@@ -54,28 +65,51 @@ class SessionServicer(UserService):
         return session_pb2.GetSessionResponse(header=self._header(), session=session)
 
     async def ListSessions(
+        self, request: session_pb2.ListSessionsRequest, context: Context
+    ) -> session_pb2.ListSessionsResponse:
+        node, home_revision = self._node, 0
+        if node.cells.is_sharded and not is_tunneled():
+            SessionPage.of(request)
+            # WatchSessions continues from this revision in cell 0. Taken first, it can only repeat events.
+            home_revision = (await read_home(node, [])).revision
+        response: session_pb2.ListSessionsResponse = await list_across_cells(
+            self._router,
+            _LIST,
+            self._list_here,
+            request,
+            context,
+            span_of=lambda each: SessionPage.of(each).span,
+        )
+        response.header.revision = home_revision or response.header.revision
+        return response
+
+    async def _list_here(
         self, request: session_pb2.ListSessionsRequest, _context: Context
     ) -> session_pb2.ListSessionsResponse:
         asked = SessionPage.of(request)
         state = await self._fresh(request.consistency, request.min_revision, asked.page.revision)
         header = self._header()
+        end = asked.span.end(state)
         found, token = asked.page.take(
-            _sessions(state, asked),
+            takewhile(lambda session: shard_of(session.user_id) < end, _sessions(state, asked)),
             header.revision,
             size_of=session_pb2.Session.ByteSize,
             last_of=lambda last: f"{last.user_id}\0{last.device_id}",
         )
+        token = token or asked.span.token(header.revision, end)
         return session_pb2.ListSessionsResponse(header=header, sessions=found, next_page_token=token)
 
     async def GetPresence(
         self, request: session_pb2.GetPresenceRequest, _context: Context
     ) -> session_pb2.GetPresenceResponse:
         check_presence(request)
-        state = await self._fresh(request.consistency, request.min_revision)
-        response = session_pb2.GetPresenceResponse(header=self._header())
-        for user_id in request.user_ids:
-            response.presences.append(presence_message(user_id, presence(state, user_id, request.viewer_id)))
-        return response
+        await self._fresh(request.consistency, request.min_revision)
+        seen = await self._read(
+            lambda state: [presence(state, user_id, request.viewer_id) for user_id in request.user_ids]
+        )
+        return session_pb2.GetPresenceResponse(
+            header=self._header(), presences=map(presence_message, request.user_ids, seen)
+        )
 
     async def WatchPresence(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
         await self._presence.serve(request, context)
@@ -89,7 +123,7 @@ def _sessions(state: StateReader, page: SessionPage) -> Iterator[session_pb2.Ses
     if not page.lease_id:
         yield from sessions.of_user(state, page.user_id, after=page.after[1] if page.after else "")
         return
-    for device in sessions.of_lease(state, page.lease_id, page.after):
+    for device in sessions.of_lease(state, page.lease_id, page.after, page.span.first):
         session = sessions.find(state, *device)
         assert session is not None, "a lease has a session that does not exist"
         yield session

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import TypeVar
+
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.rows import find_user
 from kvraft.node.serving import Serving
+from kvraft.rpc.cells.retries import for_client
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import common_pb2
+
+T = TypeVar("T")
 
 
 class UserService:
@@ -25,6 +31,13 @@ class UserService:
         It must be looked at before anything is awaited again. Raises RequestError."""
         await until_fresh(self._node, consistency, min_revision, page_revision)
         return self._node.state
+
+    async def _read(self, read: Callable[[StateReader], T]) -> T:
+        """Runs a read of a fresh state that may need rows of other cells. It may run several times."""
+        try:
+            return await self._node.cells.read(read)
+        except RequestError as error:
+            raise for_client(error) from None
 
     def _header(self) -> common_pb2.ResponseHeader:
         """Returns the header of a read of the state as it is now."""

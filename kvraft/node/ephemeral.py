@@ -1,0 +1,33 @@
+"""Hands an ephemeral message to the devices that are attached to this cell's leader."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kvraft.internal.v1.cell_peer_pb2 import HandOverResponse
+from kvraft.machine.users.recipients import Recipient, of_members
+from kvraft.node.serving import Serving
+from kvraft.v1 import message_pb2
+
+
+def to_members(node: Serving, message: message_pb2.Message, member_ids: Iterable[str]) -> HandOverResponse:
+    """Hands a group message to those of the members whom this cell serves."""
+    served = [member_id for member_id in member_ids if node.cells.serves(member_id)]
+    return to_recipients(
+        node, message, of_members(node.state, served, message.sender_id, message.sender_device_id)
+    )
+
+
+def to_recipients(node: Serving, message: message_pb2.Message, to: list[Recipient]) -> HandOverResponse:
+    """Hands a message to the devices of the recipients who have not blocked its sender."""
+    devices = [
+        (user_id, device_id)
+        for user_id, device_ids, is_blocking in to
+        if not is_blocking
+        for device_id in device_ids
+    ]
+    return HandOverResponse(
+        accepting=len(devices),
+        blocking=sum(len(device_ids) for _, device_ids, is_blocking in to if is_blocking),
+        reached=node.deliveries.hand_over(message, devices),
+    )

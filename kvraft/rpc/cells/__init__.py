@@ -1,0 +1,13 @@
+"""Reads and streams in a sharded cluster. Writes are routed by the node (`kvraft.node.cells.router`).
+
+The node that accepts a call admits it, and then serves it or forwards it through a tunnel. The other cell
+admits it again with the client's credentials and runs the same handler. It never forwards the call further:
+if it does not own the data, it returns SHARD_MOVED, and the first node retries with a newer map.
+
+    routes      which cell serves each RPC; start here
+    router      runs a handler in the right cell
+    lists       pages of lists that span all shards
+    retries     waiting for a cell or a moving shard
+    proxy       the calling end of a forwarded call
+    tunneled    its serving end
+"""

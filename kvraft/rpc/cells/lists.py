@@ -1,0 +1,86 @@
+"""Pages of lists that are ordered by shard, such as all queues.
+
+A cell reads from the page's position up to the first shard that it does not serve, and returns a token for
+the start of that shard. Tokens name no cell, so they stay valid across moves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from typing import Any
+
+from google.protobuf.descriptor import MethodDescriptor
+
+from kvraft.api.shards import SHARDS, shard_of
+from kvraft.machine.cells import shards
+from kvraft.rpc.cells.router import Behavior, Router
+from kvraft.rpc.cells.tunneled import is_tunneled
+from kvraft.rpc.context import Context
+from kvraft.rpc.page_tokens import unknown_token
+from kvraft.rpc.pages import PAGE_BYTES_MAX, Page, last_id
+from kvraft.storage.interfaces import StateReader
+
+PARTS_MAX = 64
+"""Calls to cells for one page."""
+_SHARD_START = b"\0\0"
+"""Precedes a shard number in a token. Other positions begin with a user ID."""
+
+
+class Span:
+    """The consecutive shards that one cell reads for a page."""
+
+    def __init__(self, page: Page, user_id: str) -> None:
+        """`user_id` restricts the list to one user. Raises RequestError."""
+        self.page = page
+        self._is_of_user = bool(user_id)
+        self.after = page.after
+        """The user and device after which the page begins; empty at the start of a shard."""
+        if page.after.startswith(_SHARD_START):
+            self.after, self.first = b"", int.from_bytes(page.after[len(_SHARD_START) :])
+            if user_id or self.first >= SHARDS:
+                raise unknown_token()
+        else:
+            owner_id = user_id or last_id(page.after.partition(b"\0")[0])
+            self.first = shard_of(owner_id) if owner_id else 0
+
+    def end(self, state: StateReader) -> int:
+        """Returns the first later shard that a state lacks and the list needs, or SHARDS."""
+        table = None if self._is_of_user else state.get(shards.TABLE)
+        if table is None:
+            return SHARDS
+        return next((each for each in range(self.first, SHARDS) if table[each] not in shards.SERVED), SHARDS)
+
+    def token(self, revision: int, end: int) -> str:
+        """Returns the token that continues at `end`; empty after the last shard."""
+        return self.page.token(revision, _SHARD_START + end.to_bytes(2)) if end < SHARDS else ""
+
+
+async def list_across_cells(
+    router: Router,
+    method: MethodDescriptor,
+    read: Behavior,
+    request: Any,
+    context: Context,
+    *,
+    span_of: Callable[[Any], Span],
+) -> Any:
+    """Fills a page from as many cells as it needs. `read` serves one span. Raises RequestError."""
+    span = span_of(request)
+    response = await router.run(method, span.first, read, request, context)
+    if is_tunneled() or not router.node.cells.is_sharded:
+        return response
+    (name,) = (field.name for field in response.DESCRIPTOR.fields if field.is_repeated)
+    rows, size, rest = getattr(response, name), span.page.size, copy(request)
+    for _ in range(PARTS_MAX - 1):
+        if not response.next_page_token or len(rows) >= size:
+            break
+        rest.page_token, rest.page_size = response.next_page_token, size - len(rows)
+        if (span := span_of(rest)).after:
+            break  # the cell ended the page itself
+        part = await router.run(method, span.first, read, rest, context)
+        if rows and response.ByteSize() + part.ByteSize() > PAGE_BYTES_MAX:
+            break
+        rows.extend(getattr(part, name))
+        response.next_page_token = part.next_page_token
+    return response

@@ -1,0 +1,173 @@
+"""Runs a handler in the cell that owns its data."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import nullcontext
+from typing import Any
+
+from google.protobuf import message_factory
+from google.protobuf.descriptor import MethodDescriptor
+
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
+from kvraft.machine.cells.shards import HOME
+from kvraft.node.serving import Serving
+from kvraft.rpc.cells.proxy import Forwarded, Proxy
+from kvraft.rpc.cells.retries import Retries, for_client
+from kvraft.rpc.cells.routes import Route, route_of
+from kvraft.rpc.cells.tunneled import is_tunneled
+from kvraft.rpc.context import Context
+from kvraft.rpc.freshness import SHARD
+from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.meters import idle
+from kvraft.rpc.sending import send
+from kvraft.v1 import message_pb2
+
+Behavior = Callable[[Any, Context], Awaitable[Any]]
+
+
+class Router:
+    """Routes the calls of one node."""
+
+    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+        self.node = node
+        self.proxy = Proxy(node, headers)
+        self.reader_timeout_s = reader_timeout_s
+
+    def wrap(self, method: MethodDescriptor, behavior: Behavior) -> Behavior:
+        """Returns the handler of an RPC, following its route. Raises NotRoutedError."""
+        route, cells = route_of(method), self.node.cells
+        if route is Route.HOME:
+
+            def at_home(request: Any, context: Context) -> Awaitable[Any]:
+                if not cells.cell_id:
+                    return behavior(request, context)
+                return self.run(method, HOME, behavior, request, context)
+
+            return at_home
+        if route is Route.OWNER:
+            (field,) = operations()[message_factory.GetMessageClass(method.input_type)].owners
+
+            def at_owner(request: Any, context: Context) -> Awaitable[Any]:
+                return self.run(method, shard_of(getattr(request, field)), behavior, request, context)
+
+            return at_owner
+        return behavior
+
+    async def run(
+        self,
+        method: MethodDescriptor,
+        shard: int,
+        behavior: Behavior,
+        request: Any,
+        context: Context,
+        *,
+        needs_leader: bool = False,
+    ) -> Any:
+        """Runs `behavior` if this cell serves a shard, and otherwise calls `method` in the cell that does.
+
+        `behavior` may raise SHARD_MOVED until it has sent a response or read a further request;
+        `until_fresh` does so. `needs_leader` applies to other cells only. Raises RequestError."""
+        cells, retries = self.node.cells, None
+        while True:
+            forwarding, started_s = None, cells.now_s()
+            try:
+                if cells.serves_shard(shard) or await self._has_arrived(shard):
+                    SHARD.set(shard)
+                    return await behavior(request, context)
+                cell_id = cells.owner_of_shard(shard)
+                if cell_id == cells.cell_id or is_tunneled():
+                    raise RequestError.of(Reason.SHARD_MOVED)
+                forwarding = _Forwarding(self, method, request, context)
+                return await forwarding.run(cell_id, needs_leader)
+            except RequestError as error:
+                if is_tunneled() or (forwarding is None and error.reason is not Reason.SHARD_MOVED):
+                    raise
+                if forwarding is not None and (forwarding.has_begun or error.applied != "no"):
+                    raise for_client(error) from None
+                if retries is None or (error.reason is Reason.SHARD_MOVED and cells.now_s() > started_s + 1):
+                    retries = Retries(self.node)  # a waiting pull may see several moves
+                await retries.pause(error)
+            if isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait"):
+                waited_ms = int((cells.now_s() - started_s) * 1_000)
+                request.wait.FromMilliseconds(max(0, request.wait.ToMilliseconds() - waited_ms))
+
+    async def _has_arrived(self, shard: int) -> bool:
+        """Returns whether this node has only lagged behind the move of a shard to its cell."""
+        cells = self.node.cells
+        if not is_tunneled() and cells.owner_of_shard(shard) != cells.cell_id:
+            return False
+        await self.node.fresh()
+        return cells.serves_shard(shard)
+
+
+class _Forwarding:
+    """One attempt to have another cell serve a call."""
+
+    def __init__(self, router: Router, method: MethodDescriptor, request: Any, context: Context) -> None:
+        self._router = router
+        self._method = method
+        self._context = context
+        self._requests: AsyncIterator[Any] | None = None
+        self._request = request
+        if method.client_streaming and method.server_streaming:
+            self._requests, self._request = request, None
+        self.has_begun = False
+        """Whether requests were consumed or responses sent, so that the call cannot be repeated."""
+
+    async def run(self, cell_id: int, needs_leader: bool) -> Any:
+        is_pull = isinstance(self._request, message_pb2.PullMessagesRequest)
+        opening = self._router.proxy.open(cell_id, self._method, self._request, needs_leader=needs_leader)
+        async with opening as forwarded:
+            with idle() if is_pull else nullcontext():
+                if not self._method.client_streaming:
+                    return await self._receive(forwarded, None)
+                return await self._exchange(forwarded)
+
+    async def _exchange(self, forwarded: Forwarded) -> Any:
+        is_wanted = asyncio.Event()
+        receiver = asyncio.create_task(self._receive(forwarded, is_wanted))
+        sender = asyncio.create_task(self._send(forwarded, is_wanted))
+        try:
+            await asyncio.wait((receiver, sender), return_when=asyncio.FIRST_COMPLETED)
+            if not receiver.done():
+                sender.result()
+            return await receiver
+        except RequestError as error:
+            changes_state = operations()[
+                message_factory.GetMessageClass(self._method.input_type)
+            ].changes_state
+            is_in_doubt = changes_state and self.has_begun and error.reason is Reason.NO_LEADER
+            raise (error.in_doubt() if is_in_doubt else error) from None
+        finally:
+            receiver.cancel()
+            sender.cancel()
+            await asyncio.gather(receiver, sender, return_exceptions=True)
+
+    async def _receive(self, forwarded: Forwarded, is_wanted: asyncio.Event | None) -> Any:
+        only = None
+        async for response in forwarded.responses():
+            if response is None:
+                assert is_wanted is not None, "only a client stream has further requests"
+                self.has_begun = True
+                is_wanted.set()
+            elif self._method.server_streaming:
+                self.has_begun = True
+                await send(self._context, response, self._router.reader_timeout_s)
+            else:
+                only = response
+        return only
+
+    async def _send(self, forwarded: Forwarded, is_wanted: asyncio.Event) -> None:
+        await is_wanted.wait()
+        if self._requests is not None:
+            async for request in self._requests:
+                await forwarded.send(request.SerializeToString())
+        else:
+            while isinstance(data := await self._context.read(), bytes):
+                await forwarded.send(data)
+        await forwarded.send(None)
