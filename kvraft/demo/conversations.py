@@ -15,6 +15,8 @@ from kvraft.demo.tally import Tally, tally
 
 DEVICE = "phone"
 _POLL_S = 0.05
+_SESSION_TTL_S = 120.0
+"""Outlasts the restart of a node on a slow machine."""
 
 
 class Conversations:
@@ -107,7 +109,7 @@ class Conversations:
                     self._accepted[recipient, conversation].append(message_id)
 
     async def _receive(self, user: str) -> None:
-        async for message in self._client.messages.receive(user, DEVICE):
+        async for message in self._client.messages.receive(user, DEVICE, ttl_s=_SESSION_TTL_S):
             self._delivered[user].append(message.message.message_id)
             await message.ack()
 
