@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from copy import copy
+from typing import TypeVar
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
@@ -10,7 +12,9 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.node.cells.router import PATIENCE_S
 from kvraft.node.serving import Serving
+from kvraft.storage.interfaces import StateReader
 
+T = TypeVar("T")
 TRANSIENT = (Reason.SHARD_MOVED, Reason.NO_LEADER, Reason.NOT_LEADER, Reason.SHUTTING_DOWN, Reason.DIVERGED)
 """Another attempt may succeed at another node or cell."""
 _DELAY_S_MIN, _DELAY_S_MAX = 0.005, 0.05
@@ -52,6 +56,14 @@ class Retries:
             await cells.refresh_map()
         await cells.wait(self._delay_s)
         self._delay_s = min(2 * self._delay_s, _DELAY_S_MAX)
+
+
+async def read_anywhere(node: Serving, read: Callable[[StateReader], T]) -> T:
+    """Like `Cells.read`, with an error on which clients can act."""
+    try:
+        return await node.cells.read(read)
+    except RequestError as error:
+        raise for_client(error) from None
 
 
 async def read_home(node: Serving, row_keys: list[bytes]) -> ReadRowsResponse:

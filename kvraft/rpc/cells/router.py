@@ -164,10 +164,7 @@ class _Forwarding:
 
     async def _send(self, forwarded: Forwarded, is_wanted: asyncio.Event) -> None:
         await is_wanted.wait()
-        if self._requests is not None:
-            async for request in self._requests:
-                await forwarded.send(request.SerializeToString())
-        else:
-            while isinstance(data := await self._context.read(), bytes):
-                await forwarded.send(data)
+        assert self._requests is not None, "uploads are not forwarded"
+        async for request in self._requests:
+            await forwarded.send(request.SerializeToString())
         await forwarded.send(None)

@@ -30,6 +30,8 @@ _OF_METHODS = {
         ("GetPresence", "ListQueues", "ListSessions", "ReceiveMessages", "WatchPresence"),
         Route.HANDLER,
     ),
+    # Every node reaches the media store, so the content need not pass through another cell.
+    **dict.fromkeys(("UploadMedia", "DownloadMedia"), Route.HANDLER),
 }
 _OF_SERVICES = {
     "KvService": Route.HOME,

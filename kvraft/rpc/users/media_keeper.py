@@ -26,6 +26,7 @@ from kvraft.machine.users import media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import SHARDS, MediaStore, StoreError
 from kvraft.node.serving import Serving
+from kvraft.rpc.cells.retries import read_anywhere
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.rules import invalid
 
@@ -77,7 +78,7 @@ class MediaKeeper:
     async def is_in_use(self, user_id: str, media_id: str, object_name: bytes) -> bool:
         """Returns whether an object still belongs to a file or reservation. Raises RequestError."""
         file = media_rows.file_key(user_id, media_id)
-        row = await self._node.cells.read(lambda state: media_rows.find(state, file))
+        row = await read_anywhere(self._node, lambda state: media_rows.find(state, file))
         return row is not None and row.object_name == object_name
 
     async def _identity(self, *, refresh: bool = False) -> MediaStoreRow:
@@ -85,7 +86,7 @@ class MediaKeeper:
         if not self._node.cells.cell_id:
             return media_rows.store(self._node.state)
         if refresh or not self._copy.store_id:
-            self._copy = await self._node.cells.read(media_rows.store)
+            self._copy = await read_anywhere(self._node, media_rows.store)
         return self._copy
 
     async def readable_id(self) -> bytes:

@@ -180,12 +180,12 @@ class MediaServicer(UserService):
 
     async def _find(self, request: Read) -> MediaRow:
         """In a sharded cluster a message can arrive before its share has reached the file's cell."""
-        cells, ids = self._node.cells, (request.user_id, request.media_id, request.viewer_id)
-        is_early = cells.is_sharded and request.viewer_id not in ("", request.user_id)
+        ids = request.user_id, request.media_id, request.viewer_id
+        is_early = self._node.cells.is_sharded and request.viewer_id not in ("", request.user_id)
         for delay_s in _SHARE_DELAYS_S if is_early else (0,):
             await asyncio.sleep(delay_s)
             await self._fresh(request.consistency, request.min_revision)
-            if (row := await cells.read(lambda state: media_shares.readable(state, *ids))) is not None:
+            if (row := await self._read(lambda state: media_shares.readable(state, *ids))) is not None:
                 return row
         raise RequestError.of(Reason.MEDIA_NOT_FOUND)
 

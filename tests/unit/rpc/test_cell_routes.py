@@ -33,4 +33,4 @@ def test_reads_that_are_not_forwarded_are_those_that_reach_other_cells_themselve
 def test_writes_whose_handlers_read_the_state_are_forwarded() -> None:
     routes = {each.name: route_of(each) for each in METHODS}
     assert routes["KeepAliveLease"] is routes["KeepAliveLeases"] is Route.HOME
-    assert routes["ExportUser"] is routes["UploadMedia"] is Route.OWNER
+    assert routes["ExportUser"] is routes["ListMedia"] is Route.OWNER
