@@ -2,9 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.cell_pb2 import CellCommand
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.users import queues
+from kvraft.node.cells import host
+from kvraft.v1 import contact_pb2
+from tests.sim.cells.clients import Clients
+from tests.sim.cells.cluster import World
+from tests.sim.cells.mail import Mail
+from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
+from tests.sim.cells.workload import TEAM, USERS
 
 SEEDS = {
     1: "a member's view outlives its check while the group is in another cell",
@@ -19,3 +32,35 @@ def test_the_invariants_hold(seed: int) -> None:
         raise result.failure
     assert result.events["shard moved"]
     assert result.events["outbox entry"]
+
+
+def test_a_seed_repeats_exactly() -> None:
+    assert run(2).digest == run(2).digest
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+def test_a_block_hides_a_read_receipt_from_another_cell(is_blocking: bool) -> None:
+    sender_id, reader_id = USERS[:2]
+
+    async def story(world: World, mail: Mail) -> None:
+        clients, home = Clients(world, mail), world.cells[0]
+        await clients.set_up()
+        await Operator(world).add_cells()
+        move = {"first_shard": shard_of(TEAM), "shard_count": 1, "destination": 1}
+        await host.apply(home.leader.cells, 0, CellCommand(change_map={"begin": move}))
+        message = {"message_id": "m1", "sender_id": sender_id, "group_id": TEAM, "content_type": 1}
+        block = {"user_id": sender_id, "blocked_id": reader_id, "scope": contact_pb2.BLOCK_SCOPE_DIRECT}
+        for user_data in (
+            *([{"block_user": block}] if is_blocking else []),
+            {"send_message": {"message": message, "keep_history": True}},
+            {"mark_read": {"user_id": reader_id, "group_id": TEAM, "through_revision": 1 << 40}},
+        ):
+            await asyncio.sleep(2)
+            await clients.write([Command(user_data=user_data)])
+        await asyncio.sleep(2)
+        queued = queues.live_after(home.state, sender_id, "phone", 0, 0)
+        assert any(each.message.event.HasField("read") for each in queued) != is_blocking
+
+    result = run(1, story=story)
+    assert result.failure is None
+    assert result.events["shard moved"] == 1

@@ -69,13 +69,19 @@ def deliver(space: UserSpace, entry: OutboxEntry) -> Iterator[int]:
     yield from HANDLERS[effect.WhichOneof("effect") or ""](space, effect) or ()
 
 
+def _is_blocked(space: UserSpace, user_id: str, message: message_pb2.Message) -> bool:
+    if message.event.HasField("read"):  # a block of any scope hides a read receipt
+        return blocks.is_between(space.state, message.sender_id, user_id)
+    return blocks.rejects(space.state, user_id, message)
+
+
 def _enqueue(space: UserSpace, effect: Effect) -> None:
     message, order = message_pb2.Message.FromString(effect.message), effect.enqueue
     user_ids = [
         user_id
         for user_id in effect.owner_ids
         if find_user(space.state, user_id) is not None
-        and not (order.honors_blocks and blocks.rejects(space.state, user_id, message))
+        and not (order.honors_blocks and _is_blocked(space, user_id, message))
     ]
     devices = [
         each

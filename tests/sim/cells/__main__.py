@@ -32,8 +32,10 @@ def main(arguments: list[str]) -> int:
         return 1 if failure else 0
     seeds, events, failed, started = range(int(first), int(last) + 1), Counter(), 0, time.monotonic()
     with multiprocessing.Pool(PROCESSES) as pool:
-        for counted, failure in pool.imap(_summary, seeds):
+        for done, (counted, failure) in enumerate(pool.imap(_summary, seeds), 1):
             events += counted
+            if done % 10 == 0:
+                print(f"{done} of {len(seeds)} runs", flush=True)
             if failure:
                 failed += 1
                 print(failure, flush=True)

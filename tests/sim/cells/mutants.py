@@ -105,8 +105,7 @@ MUTANTS = (
     ),
     _mutant(
         "a repeated chunk is imported again, without a digest check",
-        _edit(moves._import, "command.chunk <= row.chunks", "False"),
-        _edit(moves._import, "= command.chunk, digest", "= max(row.chunks, command.chunk), digest"),
+        _edit(moves._import, 'return ""', "command = ShardCommand(rows=command.rows, chunk=row.chunks)"),
         _NO_DIGEST,
     ),
     _mutant("a change during the copy not noted", _edit(Tracker.put, "self._is_tracked(key)", "False")),

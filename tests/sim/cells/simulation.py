@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from hashlib import sha256
 from types import SimpleNamespace
@@ -29,6 +29,8 @@ REST_S_MAX = 30
 _LATE_S = 5
 """Longer than any call is delayed."""
 
+Story = Callable[[World, Mail], Coroutine]
+
 
 @dataclass
 class Result:
@@ -41,13 +43,15 @@ class Result:
     failure: BaseException | None
 
 
-def run(seed: int, show: Callable[[str], None] | None = None) -> Result:
-    """Runs a seed. `show` receives a trace."""
+def run(seed: int, show: Callable[[str], None] | None = None, story: Story | None = None) -> Result:
+    """Runs a seed. `show` receives a trace, and `story` replaces the random faults and workload."""
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=VirtualLoop) as runner:
-        return runner.run(_run(seed, show, patch))
+        return runner.run(_run(seed, show, story or _story, patch))
 
 
-async def _run(seed: int, show: Callable[[str], None] | None, patch: pytest.MonkeyPatch) -> Result:
+async def _run(
+    seed: int, show: Callable[[str], None] | None, story: Story, patch: pytest.MonkeyPatch
+) -> Result:
     world = World(seed, show)
     world.loop.set_exception_handler(
         lambda _, context: world.fail(context.get("exception") or AssertionError(context["message"]))
@@ -56,7 +60,7 @@ async def _run(seed: int, show: Callable[[str], None] | None, patch: pytest.Monk
     _shrink_limits(world, patch, has_small_outbox=has_small_outbox)
     mail = Mail(world, drops_receipts=has_small_outbox)
     world.observers += Ownership(world), mail
-    await asyncio.wait((world.spawn(_story(world, mail)), world.failure), return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait((world.spawn(story(world, mail)), world.failure), return_when=asyncio.FIRST_COMPLETED)
     await asyncio.sleep(0)
     digest = sha256(b"".join(data for cell in world.cells for data, _ in cell.log)).hexdigest()
     return Result(seed, world.events, digest, world.failure.result() if world.failure.done() else None)
