@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft.client import Client, FailedPrecondition, NotFound, Unauthenticated
+from kvraft.client import Client, DeadlineExceeded, FailedPrecondition, NotFound, Unauthenticated, Unavailable
 from kvraft.rescue.commands import restore
 from tests.cluster.cell_admin import kvctl
 from tests.cluster.cells import Cells
@@ -144,13 +144,17 @@ def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(t
                 assert (await kvctl(new, "check")).count("no violations") == 3
 
     async def verify(new: Cells, old: Cells, old_token: str) -> None:
-        async with new.client(1, token=old_token) as stale:
-            with pytest.raises(Unauthenticated):
-                await stale.auth.who_am_i()
+        async with new.client(1, token=old_token, timeout_s=0.5) as stale:
+            # The node asks cell 0 about a token that it does not know, and cannot reach it yet.
+            with pytest.raises((Unauthenticated, Unavailable, DeadlineExceeded)):
+                await stale.sessions.list_devices(await old.user_in(1, "member"))
         refused = await kvctl(new, "cell", "add", "1", *old.peer_addresses(1), exit_code=1)
         assert "another cluster" in refused
         for cell_id in (1, 2):
             await kvctl(new, "cell", "add", str(cell_id), *new.peer_addresses(cell_id))
         await new.settled()
+        async with new.client(1, token=old_token) as stale:
+            with pytest.raises(Unauthenticated):
+                await stale.auth.who_am_i()
 
     asyncio.run(story())

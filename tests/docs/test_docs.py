@@ -66,6 +66,8 @@ NOT_RUN = {
     "rest.md: tests/unit/proxy/test_policy.py reads it",
     "security.md: tests/cluster/test_auth.py does",
     "security.md: the cluster runs until it is stopped",
+    "sharding.md: tests/cluster/test_cell_backup.py does",
+    "sharding.md: tests/cluster/test_cell_operations.py does",
     "transactions.md: needs grpcurl",
 }
 
