@@ -15,6 +15,7 @@ from kvraft.v1 import contact_pb2
 from tests.sim.cells.clients import Clients
 from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail
+from tests.sim.cells.mutants import MUTANTS, Mutant
 from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 from tests.sim.cells.workload import TEAM, USERS
@@ -23,6 +24,17 @@ SEEDS = {
     1: "a member's view outlives its check while the group is in another cell",
     3: "erasing stored answers leaves unserved shards alone",
 }
+MUTANT_SEEDS = range(1, 41)
+QUICK_MUTANTS = (
+    "ownership not checked at apply",
+    "reads not checked",
+    "adoption without a commit",
+    "a change during the copy not noted",
+    "request deduplication left out",
+    "a duplicate outbox entry is applied",
+    "a retry gets a new shard key",
+)
+"""The others run nightly."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -64,3 +76,16 @@ def test_a_block_hides_a_read_receipt_from_another_cell(is_blocking: bool) -> No
     result = run(1, story=story)
     assert result.failure is None
     assert result.events["shard moved"] == 1
+
+
+@pytest.mark.parametrize(
+    "mutant",
+    [
+        pytest.param(each, id=each.name, marks=() if each.name in QUICK_MUTANTS else pytest.mark.nightly)
+        for each in MUTANTS
+    ],
+)
+def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant.inject(monkeypatch)
+    failure = next(filter(None, (run(seed).failure for seed in MUTANT_SEEDS)), None)
+    assert isinstance(failure, AssertionError), failure  # a Violation, or an assertion of the machine

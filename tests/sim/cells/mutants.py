@@ -140,7 +140,9 @@ MUTANTS = (
             moves.apply,
             "if command.step in (",
             "if row is None and command.step == ShardCommand.STEP_SWEEP:\n"
-            "        cause = _sweep(space, MoveRow(move=command.move), command)\n"
+            "        cause, ranges = '', shards.ranges(space.state, shards_of(command.move))\n"
+            "        for key, stored in [each for bounds in ranges for each in space.state.scan(*bounds)]:\n"
+            "            indexes.write(space, key, None, stored)\n"
             "    elif command.step in (",
         ),
     ),
@@ -161,7 +163,8 @@ MUTANTS = (
         _edit(
             Machine._execute_cell,
             "users = self._users(space)",
-            "self.clock_ms = max(self.clock_ms, command.cell.shard.seal.clock_ms); users = self._users(space)",
+            "self.clock_ms = max(self.clock_ms, command.cell.shard.seal.clock_ms)\n"
+            "    users = self._users(space)",
         ),
     ),
     _mutant(
