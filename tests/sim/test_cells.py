@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 import pytest
 
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.cells import directory, shards
 from kvraft.machine.users import queues
-from kvraft.node.cells import host
+from kvraft.node.cells import host, mover
 from kvraft.v1 import contact_pb2
 from tests.sim.cells.clients import Clients
 from tests.sim.cells.cluster import World
@@ -76,6 +78,38 @@ def test_a_block_hides_a_read_receipt_from_another_cell(is_blocking: bool) -> No
     result = run(1, story=story)
     assert result.failure is None
     assert result.events["shard moved"] == 1
+
+
+def test_a_former_leader_commits_a_move_while_the_next_reads_the_map(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(world: World, _: Mail) -> None:
+        home = world.cells[0]
+        await Operator(world).add_cells()
+        move = {"first_shard": 0, "shard_count": 1, "destination": 1}
+        await host.apply(home.leader.cells, 0, CellCommand(change_map={"begin": move}))
+        await until(lambda: home.leader.machine.shards[0] == shards.LEAVING)
+        successor = home.nodes[1]
+        successor.catch_up(len(home.log))
+        read_rows = successor.cells.read_rows
+
+        async def read_after_commit(*arguments):
+            await until(lambda: directory.read(home.state).owners[0] == 1)
+            return await read_rows(*arguments)
+
+        monkeypatch.setattr(successor.cells, "read_rows", read_after_commit)
+        assert await mover.send_shards(successor.cells)
+        await until(lambda: not directory.read(home.state).moves)
+
+    result = run(1, story=story)
+    assert result.failure is None
+    assert result.events["shard moved"] == 1
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    for _ in range(5_000):
+        if condition():
+            return
+        await asyncio.sleep(0.001)
+    raise AssertionError("the condition was not met in 5 simulated seconds")
 
 
 @pytest.mark.parametrize(

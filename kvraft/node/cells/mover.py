@@ -22,7 +22,7 @@ from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users import sequences
 from kvraft.node.cells.host import Host, apply, read_map
-from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_FROZEN, MOVE_PHASE_VERIFIED, ShardMove
+from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_VERIFIED, ShardMove
 
 CHUNK_ROWS, CHUNK_BYTES = 500, 256 << 10
 FREEZE_ROWS_MAX = 500
@@ -66,8 +66,7 @@ async def _settle(host: Host, row: MoveRow, move: ShardMove | None) -> None:
     if move is None:
         await apply(host, host.cell_id, _step(row.move, ShardCommand.STEP_CANCEL))
     elif move.committed:
-        assert row.phase == MOVE_PHASE_FROZEN, f"attempt {move.move_id} was committed before its freeze"
-        await _complete(host, move)
+        await _complete(host, move)  # whatever `row` says: a former leader may have frozen the shards since
     else:
         await apply(host, 0, CellCommand(change_map={"retry": move.move_id}))
 

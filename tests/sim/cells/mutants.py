@@ -70,7 +70,7 @@ MUTANTS = (
     ),
     _mutant(
         "the source unfreezes without asking cell 0",
-        _edit(mover._settle, "if move is None:", "if move is None or row.phase == MOVE_PHASE_FROZEN:"),
+        _edit(mover._settle, "if move is None:", "if move is None or row.phase == moves.MOVE_PHASE_FROZEN:"),
     ),
     _mutant("adoption without a commit", _edit(mover.clean_up, "move.committed and ", "")),
     _mutant(
