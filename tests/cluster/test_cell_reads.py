@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, aclosing
+from pathlib import Path
 from typing import Any
 
 import grpc
 import pytest
 from google.protobuf import message_factory
 
+from kvraft.api.authorization import CLIENT_HEADER
 from kvraft.api.operations import contract
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.v1 import common_pb2, kv_pb2, lease_pb2, message_pb2, pipeline_pb2
@@ -35,9 +38,11 @@ PHONE = "phone"
 class Caller:
     """Calls any RPC by name at one node."""
 
-    def __init__(self, channel: grpc.aio.Channel, token: str | None) -> None:
+    def __init__(self, channel: grpc.aio.Channel, token: str | None, client_id: str = "") -> None:
         self._channel = channel
         self._headers = [("authorization", f"Bearer {token}")]
+        if client_id:
+            self._headers.append((CLIENT_HEADER, client_id))
 
     def __call__(self, name: str, /, **fields: Any) -> Any:
         method = METHODS[name]
@@ -54,7 +59,7 @@ class Caller:
 
 
 class Site:
-    """Two cells with equal shares of the shards."""
+    """Two cells. Cell 1 has two ranges of shards."""
 
     def __init__(self, runner: asyncio.Runner, cells: Cells, channels: list[grpc.aio.Channel]) -> None:
         self.runner = runner
@@ -62,8 +67,8 @@ class Site:
         self._channels = channels
         self.service = self.at(0)
 
-    def at(self, cell_id: int, token: str | None = None) -> Caller:
-        return Caller(self._channels[cell_id], token or self.cells[0].service_token)
+    def at(self, cell_id: int, token: str | None = None, client_id: str = "") -> Caller:
+        return Caller(self._channels[cell_id], token or self.cells[0].service_token, client_id)
 
     def as_user(self, cell_id: int, user_id: str) -> Caller:
         return self.at(cell_id, self.cells[0].user_token(user_id))
@@ -86,6 +91,7 @@ class Site:
         message_id = f"{text}-{''.join(to.values())}"
         await self.service(
             "SendMessage",
+            keep_history="group_id" in to,
             message={
                 "message_id": message_id,
                 "sender_id": sender_id,
@@ -144,7 +150,9 @@ async def code_of(call: Any) -> grpc.StatusCode:
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     async def start() -> Site:
         cells = await stack.enter_async_context(Cells(tmp_path_factory.mktemp("cells"), auth=True))
-        await cells.spread()
+        for first in (128, 640):
+            await cells.move_shards(first, 1, 64, wait=False)
+        await cells.moved()
         credentials = CallerCredentials(cells[0].tls).current
         channels = [grpc.aio.secure_channel(each.members[1].client_address, credentials) for each in cells]
         return Site(runner, cells, [await stack.enter_async_context(each) for each in channels])
@@ -340,7 +348,7 @@ async def test_the_client_library_receives_in_order_across_moves(site: Site) -> 
         tasks.create_task(send_and_move())
         async with aclosing(aiter(client.messages.receive(ann, PHONE, epoch=epoch))) as inbox:
             async for message in inbox:
-                received.append(message.payload.decode())
+                received.append(message.text)
                 await message.ack()
                 if received[-1] == texts[-1]:
                     break
@@ -381,3 +389,47 @@ async def test_a_waiting_push_worker_sees_another_cell(site: Site) -> None:
     leased = worker("LeasePushEntries", wait={"seconds": 20})
     await site.send("wake up", user_id=ann)
     assert [each.user_id for each in (await leased).entries] == [ann]
+
+
+@on_site
+async def test_a_renewed_token_keeps_a_forwarded_stream_open(site: Site) -> None:
+    ann = await site.user(1, "renewer")
+    epoch, expiry_s = await site.open_session(ann), time.time() + 3
+    receiver = Receiver(site.at(0, site.cells[0].user_token(ann, lifetime_s=3), "browser"))
+    await receiver.attach(1, ann, epoch)
+    await site.at(0, site.cells[0].user_token(ann), "browser")("WhoAmI")
+    await asyncio.sleep(expiry_s + 0.5 - time.time())
+    await site.send("after the expiry", user_id=ann)
+    assert (await receiver.next(1, "delivery")).message.payload == b"after the expiry"
+    receiver.call.cancel()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("transport", ["auto", "grpcio"])
+def test_reads_and_streams_survive_a_failover_of_the_owner(tmp_path: Path, transport: str) -> None:
+    async def scenario() -> None:
+        async with Cells(tmp_path, nodes=3, auth=True, flags=[f"--transport={transport}"]) as cells:
+            await cells.move_shards(0, 1, 64)
+            address = cells[0].members[await cells[0].leader()].client_address
+            async with grpc.aio.secure_channel(address, CallerCredentials(cells[0].tls).current) as channel:
+                await fail_over(Site(runner, cells, [channel]))
+
+    async def fail_over(site: Site) -> None:
+        ann, bob = await site.user(0, "ann"), await site.user(1, "bob")
+        epoch, receiver = await site.open_session(bob), Receiver(site.as_user(0, bob))
+        await receiver.attach(1, bob, epoch)
+        presence = site.as_user(0, ann)("WatchPresence", user_ids=[bob])
+        assert (await presence.read()).presences[0].online
+        await site.cells[1].kill(await site.cells[1].leader())
+        assert (await receiver.next(1, "closed")).reason == "NOT_LEADER"
+        await receiver.attach(1, bob, epoch)
+        assert (await site.as_user(0, bob)("ListDevices", user_id=bob)).devices
+        await site.send("after the failover", user_id=bob)
+        assert (await receiver.next(1, "delivery")).message.payload == b"after the failover"
+        await site.service("BlockUser", user_id=bob, blocked_id=ann)
+        while not (changes := (await presence.read()).presences):
+            pass
+        assert not changes[0].online
+
+    with asyncio.Runner() as runner:
+        runner.run(scenario())
