@@ -89,7 +89,8 @@ class EndUser:
             if not is_registration and not is_public:
                 raise _not_for_end_users(operation)
             return
-        assert request is not None, operation.name
+        if request is None:
+            return  # a stream opens, and each of its requests is checked
         if (
             isinstance(request, message_pb2.SendMessageRequest)
             and request.view == message_pb2.SEND_VIEW_SERVICE

@@ -100,7 +100,8 @@ class Rights:
             if not self._may_use(access, operation.resource):
                 raise self._forbidden(access, _words(operation.resource))
             return
-        assert request is not None, operation.name
+        if request is None:
+            return  # a stream opens, and each of its requests is checked
         fields = fields_of(operation, type(request))
         is_about_some = False
         for field in fields:
