@@ -66,7 +66,8 @@ class Unsharded:
 class Node:
     """A leader that applies each proposal at once, with a client that sends and receives."""
 
-    leader_id = NodeId(1)
+    node_id = leader_id = NodeId(1)
+    term = Term(1)
     knows_all_committed = True
 
     def __init__(self, directory: Path, mailboxes: int) -> None:
