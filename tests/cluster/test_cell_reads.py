@@ -20,6 +20,7 @@ from google.protobuf import message_factory
 from kvraft.api.authorization import CLIENT_HEADER
 from kvraft.api.operations import contract
 from kvraft.tls.credentials import CallerCredentials
+from kvraft.transport.limits import STREAMS_MAX
 from kvraft.v1 import common_pb2, kv_pb2, lease_pb2, message_pb2, pipeline_pb2
 from tests.cluster.cells import Cells
 from tests.cluster.harness import PATIENCE_S
@@ -167,7 +168,11 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 def on_site(test: Callable[[Site], Coroutine[Any, Any, None]]) -> Callable[[Site], None]:
     """Runs a test in the event loop of the shared cluster."""
-    return lambda site: site.runner.run(test(site))
+
+    def run(site: Site) -> None:
+        site.runner.run(test(site))
+
+    return run
 
 
 @on_site
@@ -430,6 +435,54 @@ def test_reads_and_streams_survive_a_failover_of_the_owner(tmp_path: Path, trans
         while not (changes := (await presence.read()).presences):
             pass
         assert not changes[0].online
+
+    with asyncio.Runner() as runner:
+        runner.run(scenario())
+
+
+@pytest.mark.nightly
+@on_site
+async def test_more_calls_are_forwarded_than_one_connection_carries(site: Site) -> None:
+    ann, cell = await site.user(1, "crowded"), site.cells[0]
+    credentials, own_connection = CallerCredentials(cell.tls).current, [("grpc.use_local_subchannel_pool", 1)]
+    async with AsyncExitStack() as stack:
+        watches = []
+        for _ in range(2):
+            channel = grpc.aio.secure_channel(cell.members[1].client_address, credentials, own_connection)
+            caller = Caller(await stack.enter_async_context(channel), cell.user_token(ann))
+            for _ in range(12):
+                wave = [caller("WatchPresence", user_ids=[ann]) for _ in range(STREAMS_MAX // 20)]
+                assert not any([(await each.read()).presences[0].online for each in wave])
+                watches += wave
+        await site.open_session(ann)
+        for each in watches:
+            while not (changes := (await each.read()).presences):
+                pass
+            assert changes[0].online
+
+
+@pytest.mark.nightly
+def test_a_cell_that_is_down_delays_only_its_own_attachments(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Cells(tmp_path, auth=True) as cells:
+            await cells.move_shards(0, 1, 64)
+            address = cells[0].members[1].client_address
+            async with grpc.aio.secure_channel(address, CallerCredentials(cells[0].tls).current) as channel:
+                await outage(Site(runner, cells, [channel]))
+
+    async def outage(site: Site) -> None:
+        ann, bob = await site.user(0, "ann"), await site.user(1, "bob")
+        epochs, receiver = [await site.open_session(each) for each in (ann, bob)], Receiver(site.service)
+        await site.cells[1].kill(1)
+        await receiver.command(
+            attach={"attachment_id": 2, "user_id": bob, "device_id": PHONE, "epoch": epochs[1]}
+        )
+        await receiver.attach(1, ann, epochs[0])
+        assert await code_of(site.service("ListDevices", user_id=bob)) is grpc.StatusCode.UNAVAILABLE
+        await site.send("meanwhile", user_id=ann)
+        assert (await receiver.next(1, "delivery")).message.payload == b"meanwhile"
+        site.cells[1].start(1)
+        assert (await receiver.next(2, "attached")).next_seq == 1
 
     with asyncio.Runner() as runner:
         runner.run(scenario())
