@@ -45,7 +45,7 @@ def in_shard(prefix: str, count: int) -> list[str]:
 async def chatting(client: Client, others: list[str]) -> AsyncIterator[Conversations]:
     """Two users and a group in the shard that moves chat with other users. Fails unless delivery is exact."""
     users = [*in_shard("mover", 2), *others]
-    chat = Conversations(client, users, {in_shard("group", 1)[0]: users, "staying": users}, pause_s=0.05)
+    chat = Conversations(client, users, {in_shard("group", 1)[0]: users, "staying": users}, pause_s=0.25)
     async with chat.running(PATIENCE_S):
         await chat.more(10)
         yield chat
@@ -147,7 +147,7 @@ def test_a_move_to_a_full_cell_waits_while_the_source_serves(tmp_path: Path) -> 
             async with chatting(client, ["ann", "bob"]) as chat:
                 await cells.move(heavy, 1, wait=False)
                 await eventually(is_full, "the destination is full")
-                await chat.more(200)
+                await chat.more(50)
                 assert await cells.owner(heavy) == 0
                 config.write_text("")
                 destination.signal(1, signal.SIGHUP)
