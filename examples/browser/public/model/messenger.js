@@ -42,8 +42,12 @@ export class Messenger extends EventTarget {
   }
 
   // Most recently active first. New conversations and those with unsent messages have no revision yet.
+  // Times are compared, because the revisions of different cells are unrelated.
   get conversations() {
-    const activity = ({ timeline }) => Number(timeline.entries.at(-1)?.revision ?? Number.MAX_SAFE_INTEGER);
+    const activity = ({ timeline }) => {
+      const last = timeline.entries.at(-1);
+      return last?.revision ? new Date(last.acceptTime).getTime() : Number.MAX_SAFE_INTEGER;
+    };
     return [...this.#conversations.values()]
       .filter((each) => each === this.current || each.timeline.entries.length)
       .sort((a, b) => activity(b) - activity(a));
