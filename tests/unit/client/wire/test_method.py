@@ -10,9 +10,9 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.descriptor_pb2 import MethodOptions
 
 import kvraft.client
-from kvraft.api.operations import contract
+from kvraft.api.operations import carried, contract, operations
 from kvraft.client.wire.method import Method
-from kvraft.v1 import pipeline_pb2, user_data_pb2
+from kvraft.v1 import operation_pb2, pipeline_pb2, user_data_pb2
 
 MODULES = [
     importlib.import_module(info.name)
@@ -22,12 +22,13 @@ MODULES = [
 UNUSED = {"/kvraft.v1.LeaseService/KeepAliveLeases", "/kvraft.v1.PipelineService/BatchCall"}
 """For gateways, with very many leases or calls; the library renews, and makes, each by itself."""
 BATCHED = {
-    field.message_type
+    request.DESCRIPTOR
     for command in (pipeline_pb2.WriteCommand, user_data_pb2.UserDataCommand)
-    for field in command.DESCRIPTOR.fields
-    if field.message_type.file.services_by_name
+    for request in carried(command).values()
+    if request is not user_data_pb2.UserDataCommand
+    and operations()[request].access != operation_pb2.ACCESS_NODE
 }
-"""The requests that travel in the pipeline as commands. (Of files with services: others nodes propose.)"""
+"""The requests that clients send in the pipeline as commands. Internal commands have no RPC."""
 
 RPCS: dict[str, MethodDescriptor] = {
     f"/{service.full_name}/{rpc.name}": rpc
