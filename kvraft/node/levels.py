@@ -69,7 +69,10 @@ def objection(members: Configuration, level: int) -> RequestError | None:
 
 
 def too_low(since: int, level: int, option: str = "") -> RequestError:
-    """Returns why an operation is refused that a higher level brings."""
+    """Returns why an operation is refused that a higher level brings. `level` is 0 until this node has
+    applied the cluster's first level, just after the first election; that error is retryable."""
+    if not level:
+        return RequestError.of(Reason.NO_LEADER, "this node has not learned the cluster's feature level yet")
     what = f"needs feature level {since}, and the cluster is at {level}"
     return RequestError.of(Reason.FEATURE_LEVEL, f"with {option} {what}" if option else what, field="")
 

@@ -69,7 +69,7 @@ class Calls:
         self.shut = shut
         """What every operation is answered just now, but for those about the node itself."""
         self.level = level
-        """The feature level of the cluster."""
+        """The feature level of the cluster, or 0 until the node knows it."""
         self.state: Callable[[], StateReader | None] = lambda: None
         """Returns the node's applied state."""
         self.meters = Meters()

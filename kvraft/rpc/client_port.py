@@ -61,7 +61,7 @@ class ClientPort:
             judge=self.authority.judge,
             audit=Auditor(node),
             shut=lambda: node.refusal,
-            level=lambda: node.feature_level,
+            level=lambda: node.feature_level if node.members.level else 0,
             on_storage_error=node.fail,
         )
         """Where its calls enter."""

@@ -11,8 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.machine import features
-from tests.cluster.harness import Cluster, eventually, restore, run, tls_flags
+from tests.cluster.harness import Cluster, restore, run, tls_flags
 from tests.docs.messenger import NEEDS_CHROMIUM, NGINX, Device, Site, expect
 
 pytestmark = NEEDS_CHROMIUM
@@ -51,15 +50,6 @@ class Chat:
     async def see_each_other_online(self) -> None:
         for device in self._devices:
             await expect(device.subtitle).to_have_text("online")
-
-
-async def until_at_latest_level(cluster: Cluster) -> None:
-    """A restored cluster refuses `keep_history` with FEATURE_LEVEL until it has recorded its level."""
-
-    async def is_recorded() -> bool:
-        return all(status.feature_level == features.LATEST for status in await cluster.statuses())
-
-    await eventually(is_recorded, "every node knows the feature level")
 
 
 @pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
@@ -105,12 +95,9 @@ def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path) -> N
             await run("kvctl", *flags, "backup", "create", backup)
             await chat.check()  # both cursors are now ahead of the backup
             await cluster.kill(*(each for each in cluster.node_ids if each != leader))
-            await site.profile.set_offline(True)
             await chat.send()
             restored, _ = await restore(backup, cluster, tmp_path / "new", "--accept-resurrection")
             async with restored:
-                await until_at_latest_level(restored)
-                await site.profile.set_offline(False)
                 await chat.check()
                 await chat.see_each_other_online()
                 for page in stolen.values():
@@ -159,7 +146,6 @@ def test_chat_without_auth_survives_a_restore(tmp_path: Path) -> None:
             await cluster.kill(*cluster.node_ids)
             restored, _ = await restore(backup, cluster, tmp_path / "new", "--accept-resurrection")
             async with restored:
-                await until_at_latest_level(restored)
                 await chat.check()
                 await chat.see_each_other_online()
 

@@ -1,0 +1,61 @@
+"""Requests that need feature level 2, before and after the node has learned the cluster's level."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+import pytest
+
+from kvraft.client import Client, RefusedError
+from tests.fakes.one_node import one_node
+from tests.unit.rpc.fake_node import FakeNode
+
+Request = Callable[[Client], Awaitable[object]]
+REQUESTS: dict[str, Request] = {
+    "read": lambda client: client.history.conversations("ann"),
+    "write": lambda client: client.push.set_token("ann", "phone", "token"),
+    "send option": lambda client: client.messages.send("ann", to="ann", text="hi", keep_history=True),
+    "group option": lambda client: client.groups.create("g", "ann", membership_events=True),
+}
+
+
+class Starting:
+    """Makes a node learn its level just after a request has found it unknown."""
+
+    def __init__(self, node: FakeNode, level: int) -> None:
+        self._node, self._level = node, level
+        self.was_asked = False
+
+    def members(self) -> object:
+        known = replace(self._node.roster.configuration, level=self._level)
+        if self.was_asked:
+            return known
+        asyncio.get_running_loop().call_soon(self._learn)
+        return replace(known, level=0)
+
+    def _learn(self) -> None:
+        self.was_asked = True
+        self._node.told.feature_level = self._level
+
+
+async def send_at_start(request: Request, level: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with one_node() as served, Client(served.endpoints) as client:
+        await client.sessions.register_device("ann", "phone")
+        served.node.told.feature_level = 1
+        starting = Starting(served.node, level)
+        monkeypatch.setattr(FakeNode, "members", property(lambda _: starting.members()))
+        await request(client)
+        assert starting.was_asked
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_a_request_is_retried_until_the_level_is_known(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    asyncio.run(send_at_start(REQUESTS[name], 2, monkeypatch))
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_level_1_is_a_permanent_refusal(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(RefusedError, match="needs feature level 2, and the cluster is at 1"):
+        asyncio.run(send_at_start(REQUESTS[name], 1, monkeypatch))
