@@ -112,6 +112,23 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} cannot use the media store."
           runbook: docs/operating/monitoring.md#kvraftmediastorefails
 
+      - alert: KvraftPushFeedStalled
+        expr: max by (job) (kvraft_push_oldest_ready_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a push notification has waited {{ $value | humanizeDuration }} for a worker."
+          runbook: docs/operating/monitoring.md#kvraftpushfeedstalled
+
+      # The minimum ignores a lagging follower.
+      - alert: KvraftTimersOverdue
+        expr: min by (job) (kvraft_timers_overdue_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: timers are {{ $value | humanizeDuration }} overdue."
+          runbook: docs/operating/monitoring.md#kvrafttimersoverdue
+
       - alert: KvraftBackupOld
         expr: >-
           time() - max by (job) (kvraft_backup_timestamp_seconds)

@@ -217,6 +217,38 @@ tests:
               summary: "chat: a cannot use the media store."
               runbook: docs/operating/monitoring.md#kvraftmediastorefails
 
+  - name: the push workers of one cluster have stopped, and those of another were restarted
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_push_oldest_ready_seconds{job="chat", instance="a"}', values: 0+60x10}
+      - {series: 'kvraft_push_oldest_ready_seconds{job="mail", instance="b"}', values: 0+60x4 0x5}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: KvraftPushFeedStalled}
+      - eval_time: 8m
+        alertname: KvraftPushFeedStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat}
+            exp_annotations:
+              summary: "chat: a push notification has waited 8m 0s for a worker."
+              runbook: docs/operating/monitoring.md#kvraftpushfeedstalled
+
+  - name: timers are overdue on all nodes of one cluster, and on a lagging follower of another
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_timers_overdue_seconds{job="chat", instance="a"}', values: 0+60x10}
+      - {series: 'kvraft_timers_overdue_seconds{job="chat", instance="b"}', values: 1+60x10}
+      - {series: 'kvraft_timers_overdue_seconds{job="mail", instance="c"}', values: 0x10}
+      - {series: 'kvraft_timers_overdue_seconds{job="mail", instance="d"}', values: 0+60x10}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: KvraftTimersOverdue}
+      - eval_time: 8m
+        alertname: KvraftTimersOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat}
+            exp_annotations:
+              summary: "chat: timers are 8m 0s overdue."
+              runbook: docs/operating/monitoring.md#kvrafttimersoverdue
+
   - name: backups are not made any more
     interval: 1m
     input_series:

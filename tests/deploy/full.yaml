@@ -593,6 +593,23 @@ spec:
       for: 10m
       labels:
         severity: warning
+    - alert: KvraftPushFeedStalled
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftpushfeedstalled
+        summary: '{{ $labels.job }}: a push notification has waited {{ $value | humanizeDuration
+          }} for a worker.'
+      expr: max by (job) (kvraft_push_oldest_ready_seconds) > 60
+      for: 5m
+      labels:
+        severity: warning
+    - alert: KvraftTimersOverdue
+      annotations:
+        runbook: docs/operating/monitoring.md#kvrafttimersoverdue
+        summary: '{{ $labels.job }}: timers are {{ $value | humanizeDuration }} overdue.'
+      expr: min by (job) (kvraft_timers_overdue_seconds) > 60
+      for: 5m
+      labels:
+        severity: warning
     - alert: KvraftBackupOld
       annotations:
         runbook: docs/operating/monitoring.md#kvraftbackupold
