@@ -52,9 +52,11 @@ def test_a_seed_repeats_exactly() -> None:
     assert run(2).digest == run(2).digest
 
 
-@pytest.mark.parametrize("is_blocking", [False, True])
-def test_a_block_hides_a_read_receipt_from_another_cell(is_blocking: bool) -> None:
+@pytest.mark.parametrize("blocker", [None, "sender", "reader"])
+def test_a_block_hides_a_read_receipt_from_another_cell(blocker: str | None) -> None:
     sender_id, reader_id = USERS[:2]
+    is_blocking = blocker is not None
+    user_id, blocked_id = (reader_id, sender_id) if blocker == "reader" else (sender_id, reader_id)
 
     async def story(world: World, mail: Mail) -> None:
         clients, home = Clients(world, mail), world.cells[0]
@@ -63,7 +65,7 @@ def test_a_block_hides_a_read_receipt_from_another_cell(is_blocking: bool) -> No
         move = {"first_shard": shard_of(TEAM), "shard_count": 1, "destination": 1}
         await host.apply(home.leader.cells, 0, CellCommand(change_map={"begin": move}))
         message = {"message_id": "m1", "sender_id": sender_id, "group_id": TEAM, "content_type": 1}
-        block = {"user_id": sender_id, "blocked_id": reader_id, "scope": contact_pb2.BLOCK_SCOPE_DIRECT}
+        block = {"user_id": user_id, "blocked_id": blocked_id, "scope": contact_pb2.BLOCK_SCOPE_DIRECT}
         for user_data in (
             *([{"block_user": block}] if is_blocking else []),
             {"send_message": {"message": message, "keep_history": True}},

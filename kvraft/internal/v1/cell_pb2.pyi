@@ -207,12 +207,14 @@ class Effect(_message.Message):
         log_floor_revision: int
         def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ...) -> None: ...
     class Marker(_message.Message):
-        __slots__ = ("after_revision", "notifies")
+        __slots__ = ("after_revision", "notifies", "blocked_ids")
         AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
         NOTIFIES_FIELD_NUMBER: _ClassVar[int]
+        BLOCKED_IDS_FIELD_NUMBER: _ClassVar[int]
         after_revision: int
         notifies: bool
-        def __init__(self, after_revision: _Optional[int] = ..., notifies: _Optional[bool] = ...) -> None: ...
+        blocked_ids: _containers.RepeatedScalarFieldContainer[str]
+        def __init__(self, after_revision: _Optional[int] = ..., notifies: _Optional[bool] = ..., blocked_ids: _Optional[_Iterable[str]] = ...) -> None: ...
     class Erased(_message.Message):
         __slots__ = ("user_id", "join_revision")
         USER_ID_FIELD_NUMBER: _ClassVar[int]

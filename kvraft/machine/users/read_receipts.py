@@ -20,6 +20,9 @@ def send(space: UserSpace, event: message_pb2.Message, after_revision: int, noti
     """Shares the marker in a `read` event. `notifies`: the peer sent one of the newly read messages."""
     owner_id = event.group_id or event.user_id
     marker = Effect.Marker(after_revision=after_revision, notifies=notifies)
+    if space.shards is not None and event.group_id:  # the group's cell may not have the reader's rows
+        marker.blocked_ids.extend(each.user_id for each in blocks.scan(space.state, event.sender_id))
+        space.looked_at += len(marker.blocked_ids)
     effect = Effect(message=event.SerializeToString(deterministic=True), marker=marker)
     if outbox.is_local(space, event.sender_id, owner_id):
         yield from receive(space, effect)
@@ -39,7 +42,9 @@ def receive(space: UserSpace, effect: Effect) -> Iterator[int]:
             *log.between(history_rows.ENTRY, effect.marker.after_revision, through), reverse=True
         )
         senders = lookups.senders(space, (history_rows.decode_entry(*row) for row in rows), reader_id)
-        user_ids = [each for each in senders if groups.member(space.state, group_id, each) is not None]
+        blocked = set(effect.marker.blocked_ids)
+        members = (each for each in senders if groups.member(space.state, group_id, each) is not None)
+        user_ids = [each for each in members if each not in blocked]
     else:
         if blocks.scope(space.state, event.user_id, 1, reader_id) is not None:
             return
