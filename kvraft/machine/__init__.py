@@ -29,6 +29,7 @@ Modules:
     new_beginning           prepares the state of a restored or recovered cluster
     snapshot_check          validates a received snapshot
     errors                  errors that prevent applying the log
-    cells           sharding: ownership, the cross-shard outbox and moves
+    shards                  which shards this cell serves, and the shard of each row
+    cells                   sharding: routing, the inbox of cross-shard effects and moves
     users                   devices, sessions, contacts, groups and messages
 """

@@ -10,9 +10,8 @@ from __future__ import annotations
 import struct
 
 from kvraft.api.reasons import Reason
-from kvraft.machine import keys, sweeps
+from kvraft.machine import keys, shards, sweeps
 from kvraft.machine.answers import encode_answer, tells_of_users
-from kvraft.machine.cells import shards
 from kvraft.machine.clients import FINGERPRINT_BYTES, Clients
 from kvraft.machine.results import Answer, Failed
 from kvraft.storage.interfaces import StateReader, StateTransaction

@@ -23,10 +23,10 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands, plain
+from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands, plain, shards
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.cells import commands as cell_commands
-from kvraft.machine.cells import routing, shard_answers, shards
+from kvraft.machine.cells import routing, shard_answers
 from kvraft.machine.cells.foreign import WithForeignRows
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of

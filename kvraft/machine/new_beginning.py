@@ -21,8 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kvraft.machine import features, keys, lease_commands
-from kvraft.machine.cells import shards
+from kvraft.machine import features, keys, lease_commands, shards
 from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import keys as user_keys

@@ -16,7 +16,8 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_peer_pb2
 from kvraft.internal.v1.cell_peer_pb2 import CellEnvelope, CellReply
 from kvraft.internal.v1.cell_peer_pb2_grpc import CellPeerServiceStub
-from kvraft.machine.cells import directory, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory
 from kvraft.machine.results import Answer
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.tunnel import Tunnel

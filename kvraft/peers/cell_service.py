@@ -12,7 +12,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_peer_pb2, cell_peer_pb2_grpc
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.node import ephemeral
 from kvraft.node.serving import Serving
 from kvraft.peers import cell_answers

@@ -13,7 +13,8 @@ from pathlib import Path
 from kvraft.backup.cell_set import CellSet
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, verify
-from kvraft.machine.cells import directory, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory
 from kvraft.machine.users import keys
 from kvraft.storage.interfaces import StateTransaction
 

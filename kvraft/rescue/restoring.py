@@ -25,7 +25,7 @@ from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, read_parts, verify
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.users import auth, keys
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.rows import users_after

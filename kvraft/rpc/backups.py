@@ -9,7 +9,8 @@ from contextlib import aclosing, closing
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.cells import commands, directory, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import commands, directory
 from kvraft.machine.keys import KV
 from kvraft.machine.machine import read_memory
 from kvraft.node.serving import Serving

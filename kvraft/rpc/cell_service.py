@@ -14,7 +14,8 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 from kvraft.internal.v1.cell_pb2 import CellCommand, MapCommand
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
-from kvraft.machine.cells import copies, directory, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import copies, directory
 from kvraft.node.cells import host
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context

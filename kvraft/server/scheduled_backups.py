@@ -36,8 +36,7 @@ from kvraft.backup.schedule import AT_WORK, DONE, LOADED
 from kvraft.backup.shelf import Shelf
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import leases
-from kvraft.machine.cells import shards
+from kvraft.machine import leases, shards
 from kvraft.machine.machine import read_revision
 from kvraft.machine.users import audit
 from kvraft.node.serving import Serving

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import cell_peer_pb2_grpc
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.node import Node
 from kvraft.peers.cell_links import CellLinks

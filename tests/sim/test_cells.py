@@ -10,7 +10,8 @@ import pytest
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.cells import directory, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory
 from kvraft.machine.users import queues
 from kvraft.node.cells import host, mover
 from kvraft.v1 import contact_pb2

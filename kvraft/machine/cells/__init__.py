@@ -2,11 +2,10 @@
 
 Ownership is checked when a command is applied, so a node with a stale shard map cannot cause a wrong write.
 
-    shards          which shards this cell serves, and the shard of each row
     routing         the shard that a command belongs to
     shard_answers   deduplication records that move with their shard
     foreign         rows of other shards that travel with a command
-    outbox, inbox   effects on other shards: exactly once, and in order for each pair of shards
+    inbox           applies the effects of `users.outbox`: exactly once, and in order
     commands        dispatch of the commands that nodes propose
     directory       the shard map in cell 0, which decides each move
     moves           a cell's steps of a move

@@ -8,11 +8,11 @@ from itertools import islice
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand
-from kvraft.machine import keys
-from kvraft.machine.cells import copies, directory, inbox, moves, outbox, routing, shards
+from kvraft.machine import keys, shards
+from kvraft.machine.cells import copies, directory, inbox, moves, routing
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
-from kvraft.machine.users import sessions
+from kvraft.machine.users import outbox, sessions
 from kvraft.machine.users.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
 

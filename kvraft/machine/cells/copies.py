@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import RowsCommand
-from kvraft.machine.cells import directory, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory
 from kvraft.machine.users import keys, revocations
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader

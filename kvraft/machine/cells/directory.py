@@ -13,7 +13,7 @@ from typing import Any
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import MapCommand
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.results import Failed
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader

@@ -12,7 +12,7 @@ from typing import Any
 from kvraft.api import media_uris
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import keys as machine_keys
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.users import conversations, history_rows, keys, lookups, media_shares
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, history_pb2, message_pb2, session_pb2, user_data_pb2

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
-from kvraft.machine import work
-from kvraft.machine.cells import copies, residue, shards
+from kvraft.machine import shards, work
+from kvraft.machine.cells import copies, residue
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users import (

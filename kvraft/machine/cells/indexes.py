@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow
-from kvraft.machine.cells import outbox, shards
-from kvraft.machine.users import due_index, history_rows, keys, media, media_rows, push_feed, timers
+from kvraft.machine import shards
+from kvraft.machine.users import due_index, history_rows, keys, media, media_rows, outbox, push_feed, timers
 from kvraft.machine.users.space import UserSpace
 
 _KIND_AT = 3

@@ -15,8 +15,8 @@ from itertools import chain
 from kvraft.api.digest import MASK, row_hash
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import MoveRow, ShardCommand
-from kvraft.machine import sweeps
-from kvraft.machine.cells import indexes, residue, shards
+from kvraft.machine import shards, sweeps
+from kvraft.machine.cells import indexes, residue
 from kvraft.machine.cells.directory import refused, shards_of
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed

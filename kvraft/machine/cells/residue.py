@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 

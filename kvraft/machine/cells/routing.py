@@ -10,8 +10,8 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import plain
-from kvraft.machine.cells.shards import FEED, FROZEN, HOME, SERVED
 from kvraft.machine.results import Failed
+from kvraft.machine.shards import FEED, FROZEN, HOME, SERVED
 from kvraft.v1 import operation_pb2, user_data_pb2
 
 MOVED, MOVING = Failed(Reason.SHARD_MOVED), Failed(Reason.SHARD_MOVING)

@@ -13,9 +13,8 @@ import xxhash
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import sweeps
+from kvraft.machine import shards, sweeps
 from kvraft.machine.answers import encode_answer
-from kvraft.machine.cells import shards
 from kvraft.machine.clients import answer_of_row
 from kvraft.machine.keyed_answers import FORGOTTEN_WORK_MAX
 from kvraft.machine.results import Answer, Failed

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.api.digest import row_change, row_hash
-from kvraft.machine.cells.shards import of_row
+from kvraft.machine.shards import of_row
 from kvraft.storage.interfaces import StateTransaction
 
 

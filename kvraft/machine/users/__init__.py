@@ -6,7 +6,7 @@ A command is a validated RPC request (`user_data.proto`), and its result is the 
 checks its preconditions before writing, so it either completes or changes nothing.
 
 Each command belongs to one user or group and touches only that owner's rows; cross-owner effects go through
-`letters`. Rows are assigned to slots by owner, so that slots can later move to other Raft groups.
+`letters`. Rows are assigned to slots by owner, and slots move between cells in shards.
 
 Modules:
 
@@ -20,6 +20,7 @@ Modules:
     groups, group_commands          commands and reads for groups
     prekeys                         public keys for end-to-end encryption
     letters, lookups                cross-owner effects and reads
+    outbox                          effects that wait for another shard
     media, media_rows               commands and rows for the metadata of media files
     media_shares, media_links       permissions on media files, and the links from messages to them
     media_check                     their invariant checks

@@ -19,8 +19,7 @@ from itertools import islice
 from google.protobuf.message import DecodeError
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine import leases
-from kvraft.machine.cells import shards
+from kvraft.machine import leases, shards
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import (
     audit,

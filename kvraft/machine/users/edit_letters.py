@@ -8,9 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from kvraft.internal.v1.cell_pb2 import Effect
-from kvraft.machine.cells import outbox
 from kvraft.machine.plain import outgoing
-from kvraft.machine.users import blocks, events, history_rows, keys, letters, lookups, queues
+from kvraft.machine.users import blocks, events, history_rows, keys, letters, lookups, outbox, queues
 from kvraft.machine.users.history_rows import Place
 from kvraft.machine.users.lookups import Device
 from kvraft.machine.users.queued_copies import Copy, Search

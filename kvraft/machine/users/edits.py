@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import work
-from kvraft.machine.cells import outbox
 from kvraft.machine.results import Failed
 from kvraft.machine.users import (
     device_payloads,
@@ -23,6 +22,7 @@ from kvraft.machine.users import (
     history_rows,
     lookups,
     media_shares,
+    outbox,
     sent,
 )
 from kvraft.machine.users.functions import Steps, does

@@ -19,10 +19,9 @@ from kvraft.api.limits import GROUPS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import features, work
-from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users import blocks, bodies, collapse_keys, groups, history, keys, lookups
+from kvraft.machine.users import blocks, bodies, collapse_keys, groups, history, keys, lookups, outbox
 from kvraft.machine.users.history_rows import Thread
 from kvraft.machine.users.open_queue import OpenQueue, give_life
 from kvraft.machine.users.queue_rows import EntryRow

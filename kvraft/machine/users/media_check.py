@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow, MediaStoreRow, MediaUsageRow
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.users import keys, media_rows, timers
 from kvraft.machine.users.laws import (
     COUNTER_LAW,

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from kvraft.internal.v1.cell_pb2 import Effect
-from kvraft.machine.cells import outbox, shards
-from kvraft.machine.users import keys
+from kvraft.machine import shards
+from kvraft.machine.users import keys, outbox
 from kvraft.machine.users.space import UserSpace
 
 

@@ -15,7 +15,6 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow
 from kvraft.machine import features
-from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users import (
@@ -27,6 +26,7 @@ from kvraft.machine.users import (
     media,
     media_links,
     media_rows,
+    outbox,
 )
 from kvraft.machine.users.recipients import recipients
 from kvraft.machine.users.rows import find_user

@@ -7,8 +7,7 @@ from collections.abc import Iterator, Sequence
 from kvraft.api.limits import DEVICES_MAX
 from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import work
-from kvraft.machine.cells import outbox
-from kvraft.machine.users import events, groups, history_rows, letters, lookups
+from kvraft.machine.users import events, groups, history_rows, letters, lookups, outbox
 from kvraft.machine.users.space import UserSpace
 from kvraft.v1 import group_pb2, message_pb2
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users import keys, timers
 from kvraft.machine.users.space import UserSpace

@@ -6,7 +6,7 @@ from itertools import islice
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX
 from kvraft.api.shards import shard_of
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.users import keys, push_feed, push_tokens, queues
 from kvraft.machine.users.functions import PLAIN_WORK, Steps, does
 from kvraft.machine.users.open_queue import OpenQueue

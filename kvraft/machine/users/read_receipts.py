@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1.cell_pb2 import Effect
-from kvraft.machine.cells import outbox
-from kvraft.machine.users import blocks, collapse_keys, events, groups, history_rows, letters, lookups
+from kvraft.machine.users import blocks, collapse_keys, events, groups, history_rows, letters, lookups, outbox
 from kvraft.machine.users.space import UserSpace
 from kvraft.v1 import message_pb2
 

@@ -10,10 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kvraft.internal.v1.cell_pb2 import Effect
-from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users import letters, queues
+from kvraft.machine.users import letters, outbox, queues
 from kvraft.machine.users.space import UserSpace
 from kvraft.v1 import message_pb2
 

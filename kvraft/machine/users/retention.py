@@ -12,8 +12,7 @@ from itertools import islice
 
 from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine import work
-from kvraft.machine.cells import shards
+from kvraft.machine import shards, work
 from kvraft.machine.users import history_rows, keys, queues, timers
 from kvraft.machine.users.history_rows import ENTRY, GROUP, MESSAGE, SILENT, SPAN, TIMER, Place, Thread
 from kvraft.machine.users.space import UserSpace

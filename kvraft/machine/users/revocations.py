@@ -16,9 +16,8 @@ from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import Effect, RowsCommand
 from kvraft.machine import features
-from kvraft.machine.cells import outbox
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users import keys
+from kvraft.machine.users import keys, outbox
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader

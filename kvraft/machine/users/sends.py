@@ -11,7 +11,6 @@ from __future__ import annotations
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import Effect
-from kvraft.machine.cells import outbox
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
@@ -23,6 +22,7 @@ from kvraft.machine.users import (
     letters,
     lookups,
     media_shares,
+    outbox,
     queues,
 )
 from kvraft.machine.users.functions import Steps, does

@@ -18,8 +18,7 @@ import xxhash
 
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
-from kvraft.machine import sweeps
-from kvraft.machine.cells import shards
+from kvraft.machine import shards, sweeps
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult

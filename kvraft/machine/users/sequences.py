@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import struct
 
-from kvraft.machine import features, keys
-from kvraft.machine.cells import shards
+from kvraft.machine import features, keys, shards
 from kvraft.machine.users.queue_rows import QueueRow
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader

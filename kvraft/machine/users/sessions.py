@@ -16,10 +16,9 @@ from collections.abc import Iterator
 from kvraft.api.limits import DAY_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import Effect, StateRow
-from kvraft.machine import features, leases
-from kvraft.machine.cells import outbox, shards
+from kvraft.machine import features, leases, shards
 from kvraft.machine.results import Failed
-from kvraft.machine.users import keys, push_tokens, revocations
+from kvraft.machine.users import keys, outbox, push_tokens, revocations
 from kvraft.machine.users.functions import does
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, UserSpace

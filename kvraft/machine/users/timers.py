@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import islice
 
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader

@@ -23,7 +23,8 @@ from kvraft.internal.v1.cell_peer_pb2 import (
     ReadRowsResponse,
     TunnelRequest,
 )
-from kvraft.machine.cells import copies, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import copies
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer
 from kvraft.machine.users import keys

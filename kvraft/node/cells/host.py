@@ -8,7 +8,7 @@ from typing import Protocol
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.node.refusals import request_error

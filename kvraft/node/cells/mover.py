@@ -17,7 +17,8 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, MoveRow, ShardCommand, StateRow
-from kvraft.machine.cells import directory, moves, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory, moves
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users import sequences

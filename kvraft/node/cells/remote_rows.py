@@ -13,7 +13,7 @@ from typing import TypeVar
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.node.cells.host import Host
 from kvraft.storage.interfaces import StateReader
 

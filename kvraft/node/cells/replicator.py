@@ -7,8 +7,8 @@ from itertools import islice
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import keys as machine_keys
-from kvraft.machine import leases
-from kvraft.machine.cells import copies, directory, shards
+from kvraft.machine import leases, shards
+from kvraft.machine.cells import copies, directory
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users import keys

@@ -17,8 +17,8 @@ from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import plain
-from kvraft.machine.cells import foreign, routing, shards
+from kvraft.machine import plain, shards
+from kvraft.machine.cells import foreign, routing
 from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.node.cells.host import Host

@@ -30,9 +30,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.cells.shards import SERVED
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
+from kvraft.machine.shards import SERVED
 from kvraft.machine.users import queues, sessions
 from kvraft.machine.users.rows import find_device, find_user
 from kvraft.machine.users.space import SessionEnd, Touched

@@ -13,7 +13,7 @@ from typing import Any
 from google.protobuf.descriptor import MethodDescriptor
 
 from kvraft.api.shards import SHARDS, shard_of
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.rpc.cells.router import Behavior, Router
 from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context

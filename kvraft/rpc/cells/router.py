@@ -14,7 +14,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.cells.shards import HOME
+from kvraft.machine.shards import HOME
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Forwarded, Proxy
 from kvraft.rpc.cells.retries import Retries, for_client

@@ -13,7 +13,7 @@ from kvraft.api.limits import (
 )
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS, shard_of
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.users import queues
 from kvraft.machine.users.rows import find_user, has_device, users_after
 from kvraft.rpc.cells.lists import Span

@@ -7,7 +7,9 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Any, Protocol
 
-from kvraft.machine.cells import directory, moves, outbox, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory, moves
+from kvraft.machine.users import outbox
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.node import Node
 from kvraft.v1 import cell_pb2, cluster_pb2

@@ -5,10 +5,19 @@ from __future__ import annotations
 from itertools import product
 
 from kvraft.api.shards import SHARDS, shard_of
-from kvraft.machine import leases
-from kvraft.machine.cells import copies, directory, moves, outbox, shards
+from kvraft.machine import leases, shards
+from kvraft.machine.cells import copies, directory, moves
 from kvraft.machine.machine import Machine
-from kvraft.machine.users import conversations, groups, history_rows, keys, queues, revocations, sessions
+from kvraft.machine.users import (
+    conversations,
+    groups,
+    history_rows,
+    keys,
+    outbox,
+    queues,
+    revocations,
+    sessions,
+)
 from kvraft.machine.users.check import StateCheck
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.cells.mail import Mail

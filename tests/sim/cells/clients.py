@@ -9,7 +9,8 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.cells import routing, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import routing
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.users import queues, sessions
 from tests.sim.cells.cluster import World

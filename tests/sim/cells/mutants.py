@@ -9,10 +9,11 @@ from typing import NamedTuple
 
 import pytest
 
-from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, outbox, routing, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, routing
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
-from kvraft.machine.users import timers
+from kvraft.machine.users import outbox, timers
 from kvraft.node.cells import mover, remote_rows, router
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch

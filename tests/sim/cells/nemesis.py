@@ -7,7 +7,8 @@ from contextlib import suppress
 from types import SimpleNamespace
 
 from kvraft.api.errors import RequestError
-from kvraft.machine.cells import directory, moves, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory, moves
 from kvraft.rpc.cell_service import CellServicer
 from kvraft.v1 import cell_pb2
 from tests.sim.cells.cluster import Cell, Node, World

@@ -7,7 +7,9 @@ from collections import Counter
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.shards import SLOTS_PER_SHARD
 from kvraft.internal.v1.cell_pb2 import ShardCommand
-from kvraft.machine.cells import directory, inbox, outbox, shards
+from kvraft.machine import shards
+from kvraft.machine.cells import directory, inbox
+from kvraft.machine.users import outbox
 from kvraft.v1.cell_pb2 import ShardMap
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.cells.workload import USED_SHARDS

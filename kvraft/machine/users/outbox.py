@@ -21,7 +21,7 @@ from typing import NamedTuple
 from kvraft.api.limits import OUTBOX_BYTES_MAX, OUTBOX_ENTRIES_MAX
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
-from kvraft.machine.cells import shards
+from kvraft.machine import shards
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
