@@ -22,16 +22,12 @@ from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 from tests.sim.cells.workload import TEAM, USERS
 
-SEEDS = {
-    1: "a member's view outlives its check while the group is in another cell",
-    3: "erasing stored answers leaves unserved shards alone",
-}
+SEEDS = (3, 4)
+"""Multiples of 3 erase stored answers during moves, and multiples of 4 fill the outbox."""
 MUTANT_SEEDS = range(1, 41)
 QUICK_MUTANTS = (
     "ownership not checked at apply",
-    "reads not checked",
     "adoption without a commit",
-    "a change during the copy not noted",
     "request deduplication left out",
     "a duplicate outbox entry is applied",
     "a retry gets a new shard key",

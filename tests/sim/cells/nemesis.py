@@ -98,6 +98,8 @@ class Operator:
 
     def __init__(self, world: World) -> None:
         self._world, self._chance = world, world.chance
+        self._paused_until_s = 0.0
+        """A hold is refused while shards move, so no move begins before it."""
 
     async def add_cells(self) -> None:
         for cell in self._world.cells[1:]:
@@ -109,7 +111,7 @@ class Operator:
         actions = (self._move, self._abort, self._hold, self._drain)
         while True:
             await asyncio.sleep(self._chance.expovariate(5))
-            self._world.spawn(self._chance.choices(actions, (24, 3, 2, 1))[0]())
+            self._world.spawn(self._chance.choices(actions, (24, 3, 0.7, 1))[0]())
 
     async def _call(self, method: str, request, node: Node | None = None) -> bool:
         servicer = CellServicer(node or self._world.any_node(), _HEADERS)
@@ -124,6 +126,8 @@ class Operator:
 
     async def _move(self) -> None:
         chance, owners = self._chance, self._map().owners
+        if self._world.loop.time() < self._paused_until_s:
+            return
         first = chance.choice(USED_SHARDS)
         wanted = owners[first : first + chance.choice((1, 1, 2, 3))]
         count = len(wanted) if len(set(wanted)) == 1 else 1
@@ -137,10 +141,15 @@ class Operator:
 
     async def _hold(self) -> None:
         hold_id = self._chance.randrange(1, 1 << 32)
-        if await self._call("HoldCells", cell_pb2.HoldCellsRequest(hold_id=hold_id, duration={"seconds": 1})):
-            await asyncio.sleep(self._chance.uniform(0, 1))
-            if self._chance.random() < 0.7:
-                await self._call("HoldCells", cell_pb2.HoldCellsRequest(hold_id=hold_id))
+        request = cell_pb2.HoldCellsRequest(hold_id=hold_id, duration={"seconds": 1})
+        for _ in range(10):
+            self._paused_until_s = self._world.loop.time() + 0.3
+            if await self._call("HoldCells", request):
+                break
+            await asyncio.sleep(0.2)
+        await asyncio.sleep(self._chance.uniform(0, 1))
+        if self._chance.random() < 0.7:
+            await self._call("HoldCells", cell_pb2.HoldCellsRequest(hold_id=hold_id))
 
     async def _drain(self) -> None:
         """Drains the fourth cell, if there is one, and shuts it down as soon as it is removed."""

@@ -7,7 +7,7 @@ from collections import Counter
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.shards import SLOTS_PER_SHARD
 from kvraft.internal.v1.cell_pb2 import ShardCommand
-from kvraft.machine.cells import directory, inbox, outbox, shards
+from kvraft.machine.cells import directory, inbox, moves, outbox, shards
 from kvraft.v1.cell_pb2 import ShardMap
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.cells.workload import USED_SHARDS
@@ -116,6 +116,12 @@ class Ownership:
         table = self._machine.shards
         if self._machine.clock_ms != self._clock_ms:
             raise Violation(f"2: the clock of cell {self._cell.cell_id} is not its leader's")
+        if self._steps:
+            moving = [
+                shard for row in moves.scan(self._cell.state) for shard in directory.shards_of(row.move)
+            ]
+            if len(moving) != len(set(moving)):
+                raise Violation(f"3: cell {self._cell.cell_id} takes part in two moves of a shard: {moving}")
         if self._table is None or table == self._table:
             return
         owners = directory.read(self._world.cells[0].state).owners
