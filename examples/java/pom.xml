@@ -51,11 +51,13 @@
             <sourceDirectory>${project.basedir}/../../protos</sourceDirectory>
           </sourceDirectories>
           <includes>
-            <!-- Only the protos that this example uses. -->
+            <!-- Only the protos that this example uses, and their imports. -->
             <include>kvraft/v1/common.proto</include>
+            <include>kvraft/v1/group.proto</include>
             <include>kvraft/v1/message.proto</include>
             <include>kvraft/v1/operation.proto</include>
             <include>kvraft/v1/session.proto</include>
+            <include>kvraft/v1/settings.proto</include>
           </includes>
           <binaryMavenPlugins>
             <binaryMavenPlugin>

@@ -36,11 +36,13 @@ def test_each_message_comes_once_and_in_order(language: str) -> None:
         with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as story:
             assert story.stdout is not None
             read: list[str] = []
+            output = ""
             for line in story.stdout:
+                output += line
                 read += re.findall(r"Hello \d+", line)  # Maven puts escape sequences around it
                 if len(read) in KILL_AT:
                     leader = cluster.leader()
                     cluster.kill(leader)
                     cluster.start(leader)
-    assert story.returncode == 0
+    assert story.returncode == 0, output  # Maven prints errors to stdout
     assert read == EXPECTED
