@@ -51,13 +51,11 @@
             <sourceDirectory>${project.basedir}/../../protos</sourceDirectory>
           </sourceDirectories>
           <includes>
-            <!-- Only the protos that this example uses, and their imports. -->
+            <!-- Only the protos that this example uses. -->
             <include>kvraft/v1/common.proto</include>
-            <include>kvraft/v1/group.proto</include>
             <include>kvraft/v1/message.proto</include>
             <include>kvraft/v1/operation.proto</include>
             <include>kvraft/v1/session.proto</include>
-            <include>kvraft/v1/settings.proto</include>
           </includes>
           <binaryMavenPlugins>
             <binaryMavenPlugin>

@@ -22,9 +22,10 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16kvraft/v1/common.proto\x12\tkvraft.v1\"\x83\x01\n\x0eResponseHeader\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x11\n\tleader_id\x18\x03 \x01(\x04\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\x10\n\x08revision\x18\x05 \x01(\x04J\x04\x08\x06\x10\x07J\x04\x08\x07\x10\x08R\x04\x63\x65llR\x05\x65poch\"g\n\tRequestId\x12\x11\n\tclient_id\x18\x01 \x01(\x06\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x1c\n\x14\x66irst_unacknowledged\x18\x03 \x01(\x04\x12\x17\n\x0fidempotency_key\x18\x04 \x01(\x0c*y\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x43ONSISTENCY_LINEARIZABLE\x10\x01\x12\x18\n\x14\x43ONSISTENCY_AT_LEAST\x10\x02\x12\x15\n\x11\x43ONSISTENCY_STALE\x10\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16kvraft/v1/common.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\"\x83\x01\n\x0eResponseHeader\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x11\n\tleader_id\x18\x03 \x01(\x04\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\x10\n\x08revision\x18\x05 \x01(\x04J\x04\x08\x06\x10\x07J\x04\x08\x07\x10\x08R\x04\x63\x65llR\x05\x65poch\"g\n\tRequestId\x12\x11\n\tclient_id\x18\x01 \x01(\x06\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x1c\n\x14\x66irst_unacknowledged\x18\x03 \x01(\x04\x12\x17\n\x0fidempotency_key\x18\x04 \x01(\x0c\"M\n\tRetention\x12*\n\x07max_age\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0cmax_messages\x18\x02 \x01(\r*y\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x43ONSISTENCY_LINEARIZABLE\x10\x01\x12\x18\n\x14\x43ONSISTENCY_AT_LEAST\x10\x02\x12\x15\n\x11\x43ONSISTENCY_STALE\x10\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,10 +33,12 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.common_pb2', _glo
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
-  _globals['_CONSISTENCY']._serialized_start=276
-  _globals['_CONSISTENCY']._serialized_end=397
-  _globals['_RESPONSEHEADER']._serialized_start=38
-  _globals['_RESPONSEHEADER']._serialized_end=169
-  _globals['_REQUESTID']._serialized_start=171
-  _globals['_REQUESTID']._serialized_end=274
+  _globals['_CONSISTENCY']._serialized_start=387
+  _globals['_CONSISTENCY']._serialized_end=508
+  _globals['_RESPONSEHEADER']._serialized_start=70
+  _globals['_RESPONSEHEADER']._serialized_end=201
+  _globals['_REQUESTID']._serialized_start=203
+  _globals['_REQUESTID']._serialized_end=306
+  _globals['_RETENTION']._serialized_start=308
+  _globals['_RETENTION']._serialized_end=385
 # @@protoc_insertion_point(module_scope)

@@ -4,7 +4,6 @@ from google.protobuf import field_mask_pb2 as _field_mask_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
-from kvraft.v1 import settings_pb2 as _settings_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -44,8 +43,8 @@ class Group(_message.Message):
     etag: str
     mod_revision: int
     membership_events: bool
-    history_retention: _settings_pb2.Retention
-    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ..., membership_events: _Optional[bool] = ..., history_retention: _Optional[_Union[_settings_pb2.Retention, _Mapping]] = ...) -> None: ...
+    history_retention: _common_pb2.Retention
+    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ..., membership_events: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ...) -> None: ...
 
 class GroupMember(_message.Message):
     __slots__ = ("user_id", "role", "join_revision")

@@ -3,7 +3,6 @@ import datetime
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
-from kvraft.v1 import group_pb2 as _group_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -136,15 +135,25 @@ class MessageEvent(_message.Message):
         def __init__(self, through_revision: _Optional[int] = ...) -> None: ...
     class Membership(_message.Message):
         __slots__ = ("change", "user_ids", "role", "new_owner_id")
+        class GroupRole(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+            __slots__ = ()
+            GROUP_ROLE_UNSPECIFIED: _ClassVar[MessageEvent.Membership.GroupRole]
+            GROUP_ROLE_MEMBER: _ClassVar[MessageEvent.Membership.GroupRole]
+            GROUP_ROLE_ADMIN: _ClassVar[MessageEvent.Membership.GroupRole]
+            GROUP_ROLE_OWNER: _ClassVar[MessageEvent.Membership.GroupRole]
+        GROUP_ROLE_UNSPECIFIED: MessageEvent.Membership.GroupRole
+        GROUP_ROLE_MEMBER: MessageEvent.Membership.GroupRole
+        GROUP_ROLE_ADMIN: MessageEvent.Membership.GroupRole
+        GROUP_ROLE_OWNER: MessageEvent.Membership.GroupRole
         CHANGE_FIELD_NUMBER: _ClassVar[int]
         USER_IDS_FIELD_NUMBER: _ClassVar[int]
         ROLE_FIELD_NUMBER: _ClassVar[int]
         NEW_OWNER_ID_FIELD_NUMBER: _ClassVar[int]
         change: MembershipChange
         user_ids: _containers.RepeatedScalarFieldContainer[str]
-        role: _group_pb2.GroupRole
+        role: MessageEvent.Membership.GroupRole
         new_owner_id: str
-        def __init__(self, change: _Optional[_Union[MembershipChange, str]] = ..., user_ids: _Optional[_Iterable[str]] = ..., role: _Optional[_Union[_group_pb2.GroupRole, str]] = ..., new_owner_id: _Optional[str] = ...) -> None: ...
+        def __init__(self, change: _Optional[_Union[MembershipChange, str]] = ..., user_ids: _Optional[_Iterable[str]] = ..., role: _Optional[_Union[MessageEvent.Membership.GroupRole, str]] = ..., new_owner_id: _Optional[str] = ...) -> None: ...
     EDITED_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]

@@ -1,6 +1,3 @@
-import datetime
-
-from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import field_mask_pb2 as _field_mask_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
@@ -23,21 +20,13 @@ PRESENCE_VISIBILITY_EVERYONE: PresenceVisibility
 PRESENCE_VISIBILITY_CONTACTS: PresenceVisibility
 PRESENCE_VISIBILITY_NOBODY: PresenceVisibility
 
-class Retention(_message.Message):
-    __slots__ = ("max_age", "max_messages")
-    MAX_AGE_FIELD_NUMBER: _ClassVar[int]
-    MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
-    max_age: _duration_pb2.Duration
-    max_messages: int
-    def __init__(self, max_age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_messages: _Optional[int] = ...) -> None: ...
-
 class UserSettings(_message.Message):
     __slots__ = ("history_retention", "presence_visibility")
     HISTORY_RETENTION_FIELD_NUMBER: _ClassVar[int]
     PRESENCE_VISIBILITY_FIELD_NUMBER: _ClassVar[int]
-    history_retention: Retention
+    history_retention: _common_pb2.Retention
     presence_visibility: PresenceVisibility
-    def __init__(self, history_retention: _Optional[_Union[Retention, _Mapping]] = ..., presence_visibility: _Optional[_Union[PresenceVisibility, str]] = ...) -> None: ...
+    def __init__(self, history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ..., presence_visibility: _Optional[_Union[PresenceVisibility, str]] = ...) -> None: ...
 
 class GetUserSettingsRequest(_message.Message):
     __slots__ = ("user_id", "consistency", "min_revision")

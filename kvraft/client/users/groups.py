@@ -43,10 +43,10 @@ _ROLES = {
     GroupRole.ADMIN: group_pb2.GROUP_ROLE_ADMIN,
     GroupRole.OWNER: group_pb2.GROUP_ROLE_OWNER,
 }
-_ROLE_OF = {number: role for role, number in _ROLES.items()}
+_ROLE_OF: dict[int, GroupRole] = {number: role for role, number in _ROLES.items()}
 
 
-def role_of(number: group_pb2.GroupRole) -> GroupRole | None:
+def role_of(number: int) -> GroupRole | None:
     """Converts from the protobuf enum; None if it is unset or unknown."""
     return _ROLE_OF.get(number)
 

@@ -14,7 +14,7 @@ from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import settings_pb2
+from kvraft.v1 import common_pb2, settings_pb2
 
 _GET = Method("/kvraft.v1.SettingsService/GetUserSettings", settings_pb2.GetUserSettingsResponse.FromString)
 
@@ -30,12 +30,12 @@ class Retention:
     """Maximum number of entries, from 1 to 10,000,000. None selects the default of 100,000."""
 
     @classmethod
-    def of(cls, message: settings_pb2.Retention) -> Retention:
+    def of(cls, message: common_pb2.Retention) -> Retention:
         max_age_s = message.max_age.ToMilliseconds() / 1000
         return cls(max_age_s=max_age_s or None, max_messages=message.max_messages or None)
 
-    def to_message(self) -> settings_pb2.Retention:
-        message = settings_pb2.Retention()
+    def to_message(self) -> common_pb2.Retention:
+        message = common_pb2.Retention()
         if self.max_age_s is not None:
             check_number("max_age_s", self.max_age_s, 1, HISTORY_AGE_MS_MAX // 1000)
             message.max_age.FromMilliseconds(round(self.max_age_s * 1000))

@@ -158,7 +158,9 @@ def set_member_role(space: UserSpace, request: group_pb2.SetGroupMemberRoleReque
         groups.put_member(space, group_id, member)
         groups.put(space, group)
         change = Change(
-            change=message_pb2.MEMBERSHIP_CHANGE_ROLE_CHANGED, user_ids=[member.user_id], role=role
+            change=message_pb2.MEMBERSHIP_CHANGE_ROLE_CHANGED,
+            user_ids=[member.user_id],
+            role=group_pb2.GroupRole.Name(role),
         )
         yield from announce(space, group, request.actor_id, change)
     return group_pb2.SetGroupMemberRoleResponse()

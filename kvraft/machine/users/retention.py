@@ -17,7 +17,7 @@ from kvraft.machine.users import history_rows, keys, queues, timers
 from kvraft.machine.users.history_rows import ENTRY, GROUP, MESSAGE, SILENT, SPAN, TIMER, Place, Thread
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import group_pb2, settings_pb2
+from kvraft.v1 import common_pb2, group_pb2
 
 VIEW_CHECK_MS = 7 * DAY_MS
 """How often a member's view is checked for whether the group's log still has any of its entries."""
@@ -38,7 +38,7 @@ def of_group(state: StateReader, group_id: str) -> Limits:
     return _limits(group_pb2.Group.FromString(state.get(keys.group_key(group_id)) or b"").history_retention)
 
 
-def _limits(retention: settings_pb2.Retention) -> Limits:
+def _limits(retention: common_pb2.Retention) -> Limits:
     return (
         retention.max_age.ToMilliseconds() or HISTORY_AGE_MS_DEFAULT,
         retention.max_messages or HISTORY_MESSAGES_DEFAULT,

@@ -7,7 +7,7 @@ from kvraft.machine.users import settings
 from kvraft.rpc.rules import check_most, invalid
 from kvraft.rpc.users.checks import check_device_id, check_group_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_duration, check_mask
-from kvraft.v1 import history_pb2, settings_pb2
+from kvraft.v1 import common_pb2, history_pb2, settings_pb2
 
 
 def check_conversation(
@@ -45,7 +45,7 @@ def check_update_settings(request: settings_pb2.UpdateUserSettingsRequest) -> No
         raise invalid("settings.presence_visibility", f"has unknown value {visibility}")
 
 
-def check_retention(field: str, retention: settings_pb2.Retention) -> None:
+def check_retention(field: str, retention: common_pb2.Retention) -> None:
     """Checks the retention of a user or group."""
     if retention.HasField("max_age"):
         check_duration(f"{field}.max_age", retention.max_age, 1, HISTORY_AGE_MS_MAX // 1_000)

@@ -14,6 +14,7 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -251,11 +252,67 @@ func (x *RequestId) GetIdempotencyKey() []byte {
 	return nil
 }
 
+// Limits on the history of each conversation. The oldest entries are deleted when either limit is
+// exceeded.
+type Retention struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Maximum age of an entry, 1 s to 36,600 days (default 366 days).
+	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	// Maximum number of entries, at most 10,000,000 (default 100,000).
+	MaxMessages   uint32 `protobuf:"varint,2,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Retention) Reset() {
+	*x = Retention{}
+	mi := &file_kvraft_v1_common_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Retention) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Retention) ProtoMessage() {}
+
+func (x *Retention) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_common_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Retention.ProtoReflect.Descriptor instead.
+func (*Retention) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_common_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Retention) GetMaxAge() *durationpb.Duration {
+	if x != nil {
+		return x.MaxAge
+	}
+	return nil
+}
+
+func (x *Retention) GetMaxMessages() uint32 {
+	if x != nil {
+		return x.MaxMessages
+	}
+	return 0
+}
+
 var File_kvraft_v1_common_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_common_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/common.proto\x12\tkvraft.v1\"\xb2\x01\n" +
+	"\x16kvraft/v1/common.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\"\xb2\x01\n" +
 	"\x0eResponseHeader\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
@@ -267,7 +324,10 @@ const file_kvraft_v1_common_proto_rawDesc = "" +
 	"\tclient_id\x18\x01 \x01(\x06R\bclientId\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x121\n" +
 	"\x14first_unacknowledged\x18\x03 \x01(\x04R\x13firstUnacknowledged\x12'\n" +
-	"\x0fidempotency_key\x18\x04 \x01(\fR\x0eidempotencyKey*y\n" +
+	"\x0fidempotency_key\x18\x04 \x01(\fR\x0eidempotencyKey\"b\n" +
+	"\tRetention\x122\n" +
+	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12!\n" +
+	"\fmax_messages\x18\x02 \x01(\rR\vmaxMessages*y\n" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x18\n" +
@@ -288,18 +348,21 @@ func file_kvraft_v1_common_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_kvraft_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_kvraft_v1_common_proto_goTypes = []any{
-	(Consistency)(0),       // 0: kvraft.v1.Consistency
-	(*ResponseHeader)(nil), // 1: kvraft.v1.ResponseHeader
-	(*RequestId)(nil),      // 2: kvraft.v1.RequestId
+	(Consistency)(0),            // 0: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),      // 1: kvraft.v1.ResponseHeader
+	(*RequestId)(nil),           // 2: kvraft.v1.RequestId
+	(*Retention)(nil),           // 3: kvraft.v1.Retention
+	(*durationpb.Duration)(nil), // 4: google.protobuf.Duration
 }
 var file_kvraft_v1_common_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	4, // 0: kvraft.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_common_proto_init() }
@@ -313,7 +376,7 @@ func file_kvraft_v1_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_common_proto_rawDesc), len(file_kvraft_v1_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

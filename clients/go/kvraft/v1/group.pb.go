@@ -1537,7 +1537,7 @@ var File_kvraft_v1_group_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\x1a\x18kvraft/v1/settings.proto\"\xd3\x02\n" +
+	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xd3\x02\n" +
 	"\x05Group\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x12\x12\n" +
@@ -1779,7 +1779,6 @@ func file_kvraft_v1_group_proto_init() {
 	}
 	file_kvraft_v1_common_proto_init()
 	file_kvraft_v1_operation_proto_init()
-	file_kvraft_v1_settings_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -299,6 +299,63 @@ func (SendOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{3}
 }
 
+// The values of `kvraft.v1.GroupRole`, repeated so that this file compiles without group.proto.
+type MessageEvent_Membership_GroupRole int32
+
+const (
+	// No role has changed.
+	MessageEvent_Membership_GROUP_ROLE_UNSPECIFIED MessageEvent_Membership_GroupRole = 0
+	// A member.
+	MessageEvent_Membership_GROUP_ROLE_MEMBER MessageEvent_Membership_GroupRole = 1
+	// An admin.
+	MessageEvent_Membership_GROUP_ROLE_ADMIN MessageEvent_Membership_GroupRole = 2
+	// An owner.
+	MessageEvent_Membership_GROUP_ROLE_OWNER MessageEvent_Membership_GroupRole = 3
+)
+
+// Enum value maps for MessageEvent_Membership_GroupRole.
+var (
+	MessageEvent_Membership_GroupRole_name = map[int32]string{
+		0: "GROUP_ROLE_UNSPECIFIED",
+		1: "GROUP_ROLE_MEMBER",
+		2: "GROUP_ROLE_ADMIN",
+		3: "GROUP_ROLE_OWNER",
+	}
+	MessageEvent_Membership_GroupRole_value = map[string]int32{
+		"GROUP_ROLE_UNSPECIFIED": 0,
+		"GROUP_ROLE_MEMBER":      1,
+		"GROUP_ROLE_ADMIN":       2,
+		"GROUP_ROLE_OWNER":       3,
+	}
+)
+
+func (x MessageEvent_Membership_GroupRole) Enum() *MessageEvent_Membership_GroupRole {
+	p := new(MessageEvent_Membership_GroupRole)
+	*p = x
+	return p
+}
+
+func (x MessageEvent_Membership_GroupRole) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (MessageEvent_Membership_GroupRole) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_message_proto_enumTypes[4].Descriptor()
+}
+
+func (MessageEvent_Membership_GroupRole) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_message_proto_enumTypes[4]
+}
+
+func (x MessageEvent_Membership_GroupRole) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use MessageEvent_Membership_GroupRole.Descriptor instead.
+func (MessageEvent_Membership_GroupRole) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 2, 0}
+}
+
 // A reference to an externally stored file.
 type MediaRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3798,7 +3855,7 @@ type MessageEvent_Membership struct {
 	// IDs of the members concerned.
 	UserIds []string `protobuf:"bytes,2,rep,name=user_ids,json=userIds,proto3" json:"user_ids,omitempty"`
 	// With ROLE_CHANGED, the new role.
-	Role GroupRole `protobuf:"varint,3,opt,name=role,proto3,enum=kvraft.v1.GroupRole" json:"role,omitempty"`
+	Role MessageEvent_Membership_GroupRole `protobuf:"varint,3,opt,name=role,proto3,enum=kvraft.v1.MessageEvent_Membership_GroupRole" json:"role,omitempty"`
 	// With LEFT, the member who became owner because the last owner was erased.
 	NewOwnerId    string `protobuf:"bytes,4,opt,name=new_owner_id,json=newOwnerId,proto3" json:"new_owner_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3849,11 +3906,11 @@ func (x *MessageEvent_Membership) GetUserIds() []string {
 	return nil
 }
 
-func (x *MessageEvent_Membership) GetRole() GroupRole {
+func (x *MessageEvent_Membership) GetRole() MessageEvent_Membership_GroupRole {
 	if x != nil {
 		return x.Role
 	}
-	return GroupRole_GROUP_ROLE_UNSPECIFIED
+	return MessageEvent_Membership_GROUP_ROLE_UNSPECIFIED
 }
 
 func (x *MessageEvent_Membership) GetNewOwnerId() string {
@@ -4482,7 +4539,7 @@ var File_kvraft_v1_message_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x15kvraft/v1/group.proto\x1a\x19kvraft/v1/operation.proto\"p\n" +
+	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"p\n" +
 	"\bMediaRef\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x1d\n" +
 	"\n" +
@@ -4506,7 +4563,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0frequest_receipt\x18\v \x01(\bR\x0erequestReceipt\x12-\n" +
 	"\x05event\x18\f \x01(\v2\x17.kvraft.v1.MessageEventR\x05event\x127\n" +
 	"\tedit_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\beditTimeB\r\n" +
-	"\vdestination\"\xaa\x04\n" +
+	"\vdestination\"\xae\x05\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -4519,14 +4576,19 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x1a1\n" +
 	"\x04Read\x12)\n" +
-	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a\xa8\x01\n" +
+	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a\xac\x02\n" +
 	"\n" +
 	"Membership\x123\n" +
 	"\x06change\x18\x01 \x01(\x0e2\x1b.kvraft.v1.MembershipChangeR\x06change\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12(\n" +
-	"\x04role\x18\x03 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12 \n" +
+	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12@\n" +
+	"\x04role\x18\x03 \x01(\x0e2,.kvraft.v1.MessageEvent.Membership.GroupRoleR\x04role\x12 \n" +
 	"\fnew_owner_id\x18\x04 \x01(\tR\n" +
-	"newOwnerIdB\a\n" +
+	"newOwnerId\"j\n" +
+	"\tGroupRole\x12\x1a\n" +
+	"\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n" +
+	"\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n" +
+	"\x10GROUP_ROLE_OWNER\x10\x03B\a\n" +
 	"\x05event\"_\n" +
 	"\rDevicePayload\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -4876,174 +4938,174 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_message_proto_rawDescData
 }
 
-var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                         // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                    // 1: kvraft.v1.MembershipChange
 	(SendView)(0),                            // 2: kvraft.v1.SendView
 	(SendOutcome)(0),                         // 3: kvraft.v1.SendOutcome
-	(*MediaRef)(nil),                         // 4: kvraft.v1.MediaRef
-	(*Message)(nil),                          // 5: kvraft.v1.Message
-	(*MessageEvent)(nil),                     // 6: kvraft.v1.MessageEvent
-	(*DevicePayload)(nil),                    // 7: kvraft.v1.DevicePayload
-	(*Receipt)(nil),                          // 8: kvraft.v1.Receipt
-	(*DeviceResult)(nil),                     // 9: kvraft.v1.DeviceResult
-	(*SendMessageRequest)(nil),               // 10: kvraft.v1.SendMessageRequest
-	(*SendMessageResponse)(nil),              // 11: kvraft.v1.SendMessageResponse
-	(*BatchSendMessagesRequest)(nil),         // 12: kvraft.v1.BatchSendMessagesRequest
-	(*BatchSendMessagesResponse)(nil),        // 13: kvraft.v1.BatchSendMessagesResponse
-	(*SendError)(nil),                        // 14: kvraft.v1.SendError
-	(*EditMessageRequest)(nil),               // 15: kvraft.v1.EditMessageRequest
-	(*EditMessageResponse)(nil),              // 16: kvraft.v1.EditMessageResponse
-	(*DeleteMessageRequest)(nil),             // 17: kvraft.v1.DeleteMessageRequest
-	(*DeleteMessageResponse)(nil),            // 18: kvraft.v1.DeleteMessageResponse
-	(*ReceiveMessagesRequest)(nil),           // 19: kvraft.v1.ReceiveMessagesRequest
-	(*ReceiveCommand)(nil),                   // 20: kvraft.v1.ReceiveCommand
-	(*Nack)(nil),                             // 21: kvraft.v1.Nack
-	(*ReceiveMessagesResponse)(nil),          // 22: kvraft.v1.ReceiveMessagesResponse
-	(*ReceiveEvent)(nil),                     // 23: kvraft.v1.ReceiveEvent
-	(*Delivery)(nil),                         // 24: kvraft.v1.Delivery
-	(*PullMessagesRequest)(nil),              // 25: kvraft.v1.PullMessagesRequest
-	(*PullMessagesResponse)(nil),             // 26: kvraft.v1.PullMessagesResponse
-	(*AcknowledgeMessagesRequest)(nil),       // 27: kvraft.v1.AcknowledgeMessagesRequest
-	(*AcknowledgeMessagesResponse)(nil),      // 28: kvraft.v1.AcknowledgeMessagesResponse
-	(*Queue)(nil),                            // 29: kvraft.v1.Queue
-	(*GetQueueRequest)(nil),                  // 30: kvraft.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),                 // 31: kvraft.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),                // 32: kvraft.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),               // 33: kvraft.v1.ListQueuesResponse
-	(*PurgeQueueRequest)(nil),                // 34: kvraft.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),               // 35: kvraft.v1.PurgeQueueResponse
-	(*DeadLetter)(nil),                       // 36: kvraft.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),           // 37: kvraft.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),          // 38: kvraft.v1.ListDeadLettersResponse
-	(*RedriveDeadLettersRequest)(nil),        // 39: kvraft.v1.RedriveDeadLettersRequest
-	(*RedriveDeadLettersResponse)(nil),       // 40: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersRequest)(nil),         // 41: kvraft.v1.DeleteDeadLettersRequest
-	(*DeleteDeadLettersResponse)(nil),        // 42: kvraft.v1.DeleteDeadLettersResponse
-	(*MessageEvent_Target)(nil),              // 43: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                // 44: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Membership)(nil),          // 45: kvraft.v1.MessageEvent.Membership
-	(*BatchSendMessagesResponse_Result)(nil), // 46: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                      // 47: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),            // 48: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),       // 49: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),            // 50: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),            // 51: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),        // 52: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),          // 53: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),      // 54: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),              // 55: kvraft.v1.ReceiveEvent.Closed
-	(*timestamppb.Timestamp)(nil),            // 56: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 57: google.protobuf.Duration
-	(*RequestId)(nil),                        // 58: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                   // 59: kvraft.v1.ResponseHeader
-	(Consistency)(0),                         // 60: kvraft.v1.Consistency
-	(GroupRole)(0),                           // 61: kvraft.v1.GroupRole
+	(MessageEvent_Membership_GroupRole)(0),   // 4: kvraft.v1.MessageEvent.Membership.GroupRole
+	(*MediaRef)(nil),                         // 5: kvraft.v1.MediaRef
+	(*Message)(nil),                          // 6: kvraft.v1.Message
+	(*MessageEvent)(nil),                     // 7: kvraft.v1.MessageEvent
+	(*DevicePayload)(nil),                    // 8: kvraft.v1.DevicePayload
+	(*Receipt)(nil),                          // 9: kvraft.v1.Receipt
+	(*DeviceResult)(nil),                     // 10: kvraft.v1.DeviceResult
+	(*SendMessageRequest)(nil),               // 11: kvraft.v1.SendMessageRequest
+	(*SendMessageResponse)(nil),              // 12: kvraft.v1.SendMessageResponse
+	(*BatchSendMessagesRequest)(nil),         // 13: kvraft.v1.BatchSendMessagesRequest
+	(*BatchSendMessagesResponse)(nil),        // 14: kvraft.v1.BatchSendMessagesResponse
+	(*SendError)(nil),                        // 15: kvraft.v1.SendError
+	(*EditMessageRequest)(nil),               // 16: kvraft.v1.EditMessageRequest
+	(*EditMessageResponse)(nil),              // 17: kvraft.v1.EditMessageResponse
+	(*DeleteMessageRequest)(nil),             // 18: kvraft.v1.DeleteMessageRequest
+	(*DeleteMessageResponse)(nil),            // 19: kvraft.v1.DeleteMessageResponse
+	(*ReceiveMessagesRequest)(nil),           // 20: kvraft.v1.ReceiveMessagesRequest
+	(*ReceiveCommand)(nil),                   // 21: kvraft.v1.ReceiveCommand
+	(*Nack)(nil),                             // 22: kvraft.v1.Nack
+	(*ReceiveMessagesResponse)(nil),          // 23: kvraft.v1.ReceiveMessagesResponse
+	(*ReceiveEvent)(nil),                     // 24: kvraft.v1.ReceiveEvent
+	(*Delivery)(nil),                         // 25: kvraft.v1.Delivery
+	(*PullMessagesRequest)(nil),              // 26: kvraft.v1.PullMessagesRequest
+	(*PullMessagesResponse)(nil),             // 27: kvraft.v1.PullMessagesResponse
+	(*AcknowledgeMessagesRequest)(nil),       // 28: kvraft.v1.AcknowledgeMessagesRequest
+	(*AcknowledgeMessagesResponse)(nil),      // 29: kvraft.v1.AcknowledgeMessagesResponse
+	(*Queue)(nil),                            // 30: kvraft.v1.Queue
+	(*GetQueueRequest)(nil),                  // 31: kvraft.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),                 // 32: kvraft.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),                // 33: kvraft.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),               // 34: kvraft.v1.ListQueuesResponse
+	(*PurgeQueueRequest)(nil),                // 35: kvraft.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),               // 36: kvraft.v1.PurgeQueueResponse
+	(*DeadLetter)(nil),                       // 37: kvraft.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),           // 38: kvraft.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),          // 39: kvraft.v1.ListDeadLettersResponse
+	(*RedriveDeadLettersRequest)(nil),        // 40: kvraft.v1.RedriveDeadLettersRequest
+	(*RedriveDeadLettersResponse)(nil),       // 41: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersRequest)(nil),         // 42: kvraft.v1.DeleteDeadLettersRequest
+	(*DeleteDeadLettersResponse)(nil),        // 43: kvraft.v1.DeleteDeadLettersResponse
+	(*MessageEvent_Target)(nil),              // 44: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                // 45: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Membership)(nil),          // 46: kvraft.v1.MessageEvent.Membership
+	(*BatchSendMessagesResponse_Result)(nil), // 47: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                      // 48: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),            // 49: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),       // 50: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),            // 51: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),            // 52: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),        // 53: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),          // 54: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),      // 55: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),              // 56: kvraft.v1.ReceiveEvent.Closed
+	(*timestamppb.Timestamp)(nil),            // 57: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 58: google.protobuf.Duration
+	(*RequestId)(nil),                        // 59: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                   // 60: kvraft.v1.ResponseHeader
+	(Consistency)(0),                         // 61: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,  // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
-	4,  // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	56, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
-	6,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	56, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	43, // 5: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	43, // 6: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	44, // 7: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	45, // 8: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	56, // 9: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
-	5,  // 10: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	56, // 11: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	57, // 12: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	56, // 13: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	5,  // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
+	57, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	7,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
+	57, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	44, // 5: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	44, // 6: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	45, // 7: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	46, // 8: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	57, // 9: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	6,  // 10: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
+	57, // 11: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	58, // 12: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	57, // 13: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
 	2,  // 14: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	58, // 15: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	7,  // 16: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	59, // 17: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	56, // 18: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	59, // 15: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	8,  // 16: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	60, // 17: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	57, // 18: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
 	3,  // 19: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
-	9,  // 20: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
-	10, // 21: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	58, // 22: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	59, // 23: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	46, // 24: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	47, // 25: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
-	7,  // 26: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	58, // 27: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	59, // 28: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	56, // 29: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	58, // 30: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	59, // 31: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	20, // 32: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	48, // 33: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	49, // 34: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	50, // 35: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	57, // 36: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
-	23, // 37: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	51, // 38: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
-	24, // 39: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	52, // 40: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	53, // 41: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	55, // 42: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	54, // 43: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
-	5,  // 44: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	56, // 45: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	56, // 46: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	57, // 47: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	59, // 48: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 49: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	21, // 50: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	58, // 51: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	59, // 52: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	60, // 53: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	59, // 54: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	29, // 55: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	60, // 56: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	59, // 57: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	29, // 58: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	58, // 59: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	59, // 60: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 61: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	56, // 62: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	60, // 63: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	59, // 64: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 65: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	58, // 66: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	59, // 67: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	58, // 68: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	59, // 69: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	10, // 20: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
+	11, // 21: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
+	59, // 22: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	60, // 23: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	47, // 24: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	48, // 25: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	8,  // 26: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	59, // 27: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	60, // 28: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	57, // 29: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	59, // 30: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	60, // 31: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	21, // 32: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
+	49, // 33: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	50, // 34: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	51, // 35: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	58, // 36: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	24, // 37: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
+	52, // 38: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	25, // 39: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
+	53, // 40: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	54, // 41: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	56, // 42: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	55, // 43: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	6,  // 44: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
+	57, // 45: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	57, // 46: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	58, // 47: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	60, // 48: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	25, // 49: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	22, // 50: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	59, // 51: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	60, // 52: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	61, // 53: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	60, // 54: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	30, // 55: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	61, // 56: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	60, // 57: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	30, // 58: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	59, // 59: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	60, // 60: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 61: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	57, // 62: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	61, // 63: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	60, // 64: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37, // 65: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	59, // 66: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	60, // 67: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	59, // 68: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	60, // 69: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 70: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	61, // 71: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.GroupRole
-	11, // 72: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	14, // 73: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	21, // 74: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	10, // 75: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	12, // 76: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	15, // 77: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	17, // 78: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	19, // 79: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	25, // 80: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	27, // 81: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	30, // 82: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	32, // 83: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	34, // 84: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	37, // 85: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	39, // 86: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	41, // 87: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	11, // 88: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	13, // 89: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	16, // 90: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	18, // 91: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	22, // 92: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	26, // 93: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	28, // 94: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	31, // 95: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	33, // 96: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	35, // 97: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	38, // 98: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	40, // 99: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	42, // 100: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	4,  // 71: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	12, // 72: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	15, // 73: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	22, // 74: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	11, // 75: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	13, // 76: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	16, // 77: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	18, // 78: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	20, // 79: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	26, // 80: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	28, // 81: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	31, // 82: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	33, // 83: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	35, // 84: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	38, // 85: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	40, // 86: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	42, // 87: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	12, // 88: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	14, // 89: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	17, // 90: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	19, // 91: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	23, // 92: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	27, // 93: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	29, // 94: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	32, // 95: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	34, // 96: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	36, // 97: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	39, // 98: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	41, // 99: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	43, // 100: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
 	88, // [88:101] is the sub-list for method output_type
 	75, // [75:88] is the sub-list for method input_type
 	75, // [75:75] is the sub-list for extension type_name
@@ -5057,7 +5119,6 @@ func file_kvraft_v1_message_proto_init() {
 		return
 	}
 	file_kvraft_v1_common_proto_init()
-	file_kvraft_v1_group_proto_init()
 	file_kvraft_v1_operation_proto_init()
 	file_kvraft_v1_message_proto_msgTypes[1].OneofWrappers = []any{
 		(*Message_UserId)(nil),
@@ -5103,7 +5164,7 @@ func file_kvraft_v1_message_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -11,7 +11,6 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	reflect "reflect"
 	sync "sync"
@@ -82,62 +81,6 @@ func (PresenceVisibility) EnumDescriptor() ([]byte, []int) {
 	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{0}
 }
 
-// Limits on the history of each conversation. The oldest entries are deleted when either limit is
-// exceeded.
-type Retention struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Maximum age of an entry, 1 s to 36,600 days (default 366 days).
-	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
-	// Maximum number of entries, at most 10,000,000 (default 100,000).
-	MaxMessages   uint32 `protobuf:"varint,2,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Retention) Reset() {
-	*x = Retention{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Retention) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Retention) ProtoMessage() {}
-
-func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Retention.ProtoReflect.Descriptor instead.
-func (*Retention) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *Retention) GetMaxAge() *durationpb.Duration {
-	if x != nil {
-		return x.MaxAge
-	}
-	return nil
-}
-
-func (x *Retention) GetMaxMessages() uint32 {
-	if x != nil {
-		return x.MaxMessages
-	}
-	return 0
-}
-
 // The settings of a user, shared by all their devices.
 type UserSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -151,7 +94,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -163,7 +106,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -176,7 +119,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{1}
+	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *UserSettings) GetHistoryRetention() *Retention {
@@ -208,7 +151,7 @@ type GetUserSettingsRequest struct {
 
 func (x *GetUserSettingsRequest) Reset() {
 	*x = GetUserSettingsRequest{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[2]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -220,7 +163,7 @@ func (x *GetUserSettingsRequest) String() string {
 func (*GetUserSettingsRequest) ProtoMessage() {}
 
 func (x *GetUserSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[2]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -233,7 +176,7 @@ func (x *GetUserSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetUserSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *GetUserSettingsRequest) GetUserId() string {
@@ -270,7 +213,7 @@ type GetUserSettingsResponse struct {
 
 func (x *GetUserSettingsResponse) Reset() {
 	*x = GetUserSettingsResponse{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[3]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -282,7 +225,7 @@ func (x *GetUserSettingsResponse) String() string {
 func (*GetUserSettingsResponse) ProtoMessage() {}
 
 func (x *GetUserSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[3]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -295,7 +238,7 @@ func (x *GetUserSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetUserSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GetUserSettingsResponse) GetHeader() *ResponseHeader {
@@ -330,7 +273,7 @@ type UpdateUserSettingsRequest struct {
 
 func (x *UpdateUserSettingsRequest) Reset() {
 	*x = UpdateUserSettingsRequest{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[4]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -342,7 +285,7 @@ func (x *UpdateUserSettingsRequest) String() string {
 func (*UpdateUserSettingsRequest) ProtoMessage() {}
 
 func (x *UpdateUserSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[4]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -355,7 +298,7 @@ func (x *UpdateUserSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserSettingsRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *UpdateUserSettingsRequest) GetUserId() string {
@@ -399,7 +342,7 @@ type UpdateUserSettingsResponse struct {
 
 func (x *UpdateUserSettingsResponse) Reset() {
 	*x = UpdateUserSettingsResponse{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[5]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +354,7 @@ func (x *UpdateUserSettingsResponse) String() string {
 func (*UpdateUserSettingsResponse) ProtoMessage() {}
 
 func (x *UpdateUserSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[5]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +367,7 @@ func (x *UpdateUserSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserSettingsResponse.ProtoReflect.Descriptor instead.
 func (*UpdateUserSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UpdateUserSettingsResponse) GetHeader() *ResponseHeader {
@@ -445,10 +388,7 @@ var File_kvraft_v1_settings_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_settings_proto_rawDesc = "" +
 	"\n" +
-	"\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"b\n" +
-	"\tRetention\x122\n" +
-	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12!\n" +
-	"\fmax_messages\x18\x02 \x01(\rR\vmaxMessages\"\xa1\x01\n" +
+	"\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xa1\x01\n" +
 	"\fUserSettings\x12A\n" +
 	"\x11history_retention\x18\x01 \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\x12N\n" +
 	"\x13presence_visibility\x18\x02 \x01(\x0e2\x1d.kvraft.v1.PresenceVisibilityR\x12presenceVisibility\"\x8e\x01\n" +
@@ -494,42 +434,40 @@ func file_kvraft_v1_settings_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_settings_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_kvraft_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_kvraft_v1_settings_proto_goTypes = []any{
 	(PresenceVisibility)(0),            // 0: kvraft.v1.PresenceVisibility
-	(*Retention)(nil),                  // 1: kvraft.v1.Retention
-	(*UserSettings)(nil),               // 2: kvraft.v1.UserSettings
-	(*GetUserSettingsRequest)(nil),     // 3: kvraft.v1.GetUserSettingsRequest
-	(*GetUserSettingsResponse)(nil),    // 4: kvraft.v1.GetUserSettingsResponse
-	(*UpdateUserSettingsRequest)(nil),  // 5: kvraft.v1.UpdateUserSettingsRequest
-	(*UpdateUserSettingsResponse)(nil), // 6: kvraft.v1.UpdateUserSettingsResponse
-	(*durationpb.Duration)(nil),        // 7: google.protobuf.Duration
-	(Consistency)(0),                   // 8: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),             // 9: kvraft.v1.ResponseHeader
-	(*fieldmaskpb.FieldMask)(nil),      // 10: google.protobuf.FieldMask
-	(*RequestId)(nil),                  // 11: kvraft.v1.RequestId
+	(*UserSettings)(nil),               // 1: kvraft.v1.UserSettings
+	(*GetUserSettingsRequest)(nil),     // 2: kvraft.v1.GetUserSettingsRequest
+	(*GetUserSettingsResponse)(nil),    // 3: kvraft.v1.GetUserSettingsResponse
+	(*UpdateUserSettingsRequest)(nil),  // 4: kvraft.v1.UpdateUserSettingsRequest
+	(*UpdateUserSettingsResponse)(nil), // 5: kvraft.v1.UpdateUserSettingsResponse
+	(*Retention)(nil),                  // 6: kvraft.v1.Retention
+	(Consistency)(0),                   // 7: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),             // 8: kvraft.v1.ResponseHeader
+	(*fieldmaskpb.FieldMask)(nil),      // 9: google.protobuf.FieldMask
+	(*RequestId)(nil),                  // 10: kvraft.v1.RequestId
 }
 var file_kvraft_v1_settings_proto_depIdxs = []int32{
-	7,  // 0: kvraft.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	1,  // 1: kvraft.v1.UserSettings.history_retention:type_name -> kvraft.v1.Retention
-	0,  // 2: kvraft.v1.UserSettings.presence_visibility:type_name -> kvraft.v1.PresenceVisibility
-	8,  // 3: kvraft.v1.GetUserSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
-	9,  // 4: kvraft.v1.GetUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 5: kvraft.v1.GetUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
-	2,  // 6: kvraft.v1.UpdateUserSettingsRequest.settings:type_name -> kvraft.v1.UserSettings
-	10, // 7: kvraft.v1.UpdateUserSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
-	11, // 8: kvraft.v1.UpdateUserSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
-	9,  // 9: kvraft.v1.UpdateUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 10: kvraft.v1.UpdateUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
-	3,  // 11: kvraft.v1.SettingsService.GetUserSettings:input_type -> kvraft.v1.GetUserSettingsRequest
-	5,  // 12: kvraft.v1.SettingsService.UpdateUserSettings:input_type -> kvraft.v1.UpdateUserSettingsRequest
-	4,  // 13: kvraft.v1.SettingsService.GetUserSettings:output_type -> kvraft.v1.GetUserSettingsResponse
-	6,  // 14: kvraft.v1.SettingsService.UpdateUserSettings:output_type -> kvraft.v1.UpdateUserSettingsResponse
-	13, // [13:15] is the sub-list for method output_type
-	11, // [11:13] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	6,  // 0: kvraft.v1.UserSettings.history_retention:type_name -> kvraft.v1.Retention
+	0,  // 1: kvraft.v1.UserSettings.presence_visibility:type_name -> kvraft.v1.PresenceVisibility
+	7,  // 2: kvraft.v1.GetUserSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
+	8,  // 3: kvraft.v1.GetUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 4: kvraft.v1.GetUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
+	1,  // 5: kvraft.v1.UpdateUserSettingsRequest.settings:type_name -> kvraft.v1.UserSettings
+	9,  // 6: kvraft.v1.UpdateUserSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	10, // 7: kvraft.v1.UpdateUserSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	8,  // 8: kvraft.v1.UpdateUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 9: kvraft.v1.UpdateUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
+	2,  // 10: kvraft.v1.SettingsService.GetUserSettings:input_type -> kvraft.v1.GetUserSettingsRequest
+	4,  // 11: kvraft.v1.SettingsService.UpdateUserSettings:input_type -> kvraft.v1.UpdateUserSettingsRequest
+	3,  // 12: kvraft.v1.SettingsService.GetUserSettings:output_type -> kvraft.v1.GetUserSettingsResponse
+	5,  // 13: kvraft.v1.SettingsService.UpdateUserSettings:output_type -> kvraft.v1.UpdateUserSettingsResponse
+	12, // [12:14] is the sub-list for method output_type
+	10, // [10:12] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_settings_proto_init() }
@@ -545,7 +483,7 @@ func file_kvraft_v1_settings_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_settings_proto_rawDesc), len(file_kvraft_v1_settings_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   6,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
