@@ -12,7 +12,8 @@ CLIENT_HEADER = "kvraft-client"
 """Metadata with an unguessable ID of one client. A token sent with it refreshes that client's open
 streams."""
 FIND_LEADER_HEADER = "kvraft-find-leader"
-"""Metadata with which Status includes the leader's client address even for an end user."""
+"""Marks a leader lookup: Status includes the leader's client address even for an end user, and GetLease
+waits for the contacted cell's leader instead of going to cell 0."""
 
 
 def header_of(token: str) -> str:

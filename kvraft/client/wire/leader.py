@@ -27,7 +27,11 @@ from kvraft.client.wire.method import Method, ResponseT
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import cluster_pb2, common_pb2, lease_pb2
 
-_GET_LEASE = Method("/kvraft.v1.LeaseService/GetLease", lease_pb2.GetLeaseResponse.FromString)
+_GET_LEASE = Method(
+    "/kvraft.v1.LeaseService/GetLease",
+    lease_pb2.GetLeaseResponse.FromString,
+    headers=((FIND_LEADER_HEADER, "1"),),
+)
 _STATUS = Method(
     "/kvraft.v1.ClusterService/Status",
     cluster_pb2.StatusResponse.FromString,

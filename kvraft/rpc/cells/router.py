@@ -10,6 +10,7 @@ from typing import Any
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 
+from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
@@ -46,6 +47,8 @@ class Router:
             def at_home(request: Any, context: Context) -> Awaitable[Any]:
                 if not cells.cell_id:
                     return behavior(request, context)
+                if method.name == "GetLease" and _is_leader_lookup(context):
+                    return self._until_elected()
                 return self.run(method, HOME, behavior, request, context)
 
             return at_home
@@ -96,6 +99,11 @@ class Router:
                 waited_ms = int((cells.now_s() - started_s) * 1_000)
                 request.wait.FromMilliseconds(max(0, request.wait.ToMilliseconds() - waited_ms))
 
+    async def _until_elected(self) -> None:
+        """Serves a client that reads a lease only to wait for this cell's leader. Cell 0 may be down."""
+        await self.node.fresh()
+        raise RequestError.of(Reason.LEASE_NOT_FOUND, "leases are kept in cell 0")
+
     async def _has_arrived(self, shard: int) -> bool:
         """Returns whether this node has only lagged behind the move of a shard to its cell."""
         cells = self.node.cells
@@ -103,6 +111,10 @@ class Router:
             return False
         await self.node.fresh()
         return cells.serves_shard(shard)
+
+
+def _is_leader_lookup(context: Context) -> bool:
+    return any(name == FIND_LEADER_HEADER for name, _ in context.invocation_metadata() or ())
 
 
 class _Forwarding:
