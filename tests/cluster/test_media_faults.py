@@ -17,6 +17,7 @@ from kvraft.testing import LocalCluster
 from tests.cluster.fronts import front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, until
 from tests.cluster.media_site import MIB, content, files_in, first_request, post, reason_of, refusal, stub_of
+from tests.cluster.test_upgrade import until_known
 
 pytestmark = pytest.mark.slow
 
@@ -194,6 +195,7 @@ def test_feature_level_1_refuses_media(tmp_path: Path) -> None:
         cluster = Cluster(tmp_path, nodes=1)
         cluster.programs[1] = ["version.py", "1"]
         async with cluster:
+            await until_known(cluster, 1, 1)  # before the level is recorded, the error is retryable
             with stub_of(cluster, 1) as stub:
                 assert refusal(stub.send, [first_request("ann", DATA)]) == "FEATURE_LEVEL"
                 assert (

@@ -32,7 +32,23 @@ GOES_ON = re.compile(
 )
 ELSEWHERE = "tests/cluster/test_members.py changes clusters"
 RIGHTS = "tests/cluster/test_auth.py does: nobody else would come in any more"
+CELLS = "needs several cells: tests/cluster/test_cell_operations.py and tests/cli/scripts"
 NOT_RUN = {
+    **dict.fromkeys(
+        (
+            "kvctl cell add 1 10.0.1.1:7002 10.0.1.2:7002 10.0.1.3:7002",
+            "kvctl cell drain 2",
+            "kvctl cell remove 2 --audit-file audit-cell2.jsonl",
+            "kvctl shard plan -f plan.json",
+            "kvctl shard apply plan.json",
+            "kvctl shard move 17 --to 2",
+            "kvctl shard move 512-575 --to 1",
+            "kvctl shard status",
+            "kvctl shard status -o json | jq '.moves | length'",
+            "kvctl shard abort 17",
+        ),
+        CELLS,
+    ),
     "source <(kvctl completion zsh)": "needs zsh",
     "kvctl backup create - | ssh vault 'cat > monday.kvraft'": "needs another machine",
     "kvctl auth enable": RIGHTS,

@@ -26,6 +26,7 @@ LENGTHS = {
     "device_payloads": 12,
     "roles": 20,
     "labels": 16,
+    "peer_addresses": 16,
     "device_ids": 6,
     "sets": 4,
 }

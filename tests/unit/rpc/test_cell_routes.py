@@ -12,6 +12,7 @@ METHODS = [method for service in client_services() for method in service.methods
 def test_reads_that_are_not_forwarded_are_those_that_reach_other_cells_themselves_or_need_none() -> None:
     reads = {each.name: route_of(each) for each in METHODS if not of_rpc(each.full_name).changes_state}
     assert {name for name, route in reads.items() if route is Route.HANDLER} == {
+        "DownloadMedia",
         "GetPresence",
         "GetShardMap",
         "ListCells",

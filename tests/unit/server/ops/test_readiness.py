@@ -29,6 +29,7 @@ class Follower:
         self.leader_id: int | None = 2
         self.configuration = Configuration.of((1, 2, 3))
         self.fence = SimpleNamespace(refusal=None)
+        self.applying = SimpleNamespace()
         self.settings = NodeSettings()
         self.reads = Reads(self.settings, 0)
         self.commit_index = Index(36)
