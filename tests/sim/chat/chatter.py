@@ -97,7 +97,12 @@ def _replay(machine: Machine, journal: Journal):
         if entry.kind is EntryKind.CONFIGURATION:
             level = Configuration.decode(entry.data).level or 1
         batch = _decode_batch(entry.data) if entry.kind is EntryKind.COMMAND else None
-        for data in [] if batch is None else [each for group in batch.groups for each in group.commands]:
+        if batch is None:
+            continue
+        commands = [each for group in batch.groups for each in group.commands]
+        if not commands:  # it still advances the clock, and the next leader's may be behind
+            list(machine.apply(entry.data, entry.term, level))
+        for data in commands:
             single = command_pb2.CommandBatch(
                 version=batch.version, time_ms=batch.time_ms, groups=[{"commands": [data]}]
             )
