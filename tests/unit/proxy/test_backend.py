@@ -9,7 +9,7 @@ import pytest
 
 from kvraft.api.limits import REQUEST_BYTES_MAX, VALUE_BYTES_MAX
 from kvraft.client.errors import Unauthenticated
-from kvraft.proxy import backend, pool
+from kvraft.proxy import backend, cells, pool
 from kvraft.proxy.backend import Backend
 from kvraft.v1 import kv_pb2, message_pb2, session_pb2
 from tests.fakes.one_node import one_node
@@ -71,6 +71,7 @@ def test_idle_end_users_are_evicted_and_streaming_ones_kept(monkeypatch: pytest.
 
 def test_calls_of_distinct_tokens_fill_connections_and_free_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pool, "CALLS_PER_CONNECTION", 4)
+    monkeypatch.setattr(cells, "UNSHARDED_REFRESH_S", 3_600)
     register = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["RegisterDevice"]
     pull = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["PullMessages"]
     device = {"user_id": "bob", "device_id": "phone"}
@@ -80,6 +81,7 @@ def test_calls_of_distinct_tokens_fill_connections_and_free_them(monkeypatch: py
             callers, share = Backend(served.address, None, 20.0), served.calls.under_way
             users = [await callers.caller(f"a.b.{number}") for number in range(10)]
             await users[0].call(register, session_pb2.RegisterDeviceRequest(**device))
+            await callers._cells._refresh  # the request for the shard map also takes a place on a connection
             rounds = []
             for _ in range(2):
                 await until(lambda: share.taken == 0)
