@@ -8,7 +8,7 @@
     03 01 <client>             registered clients
     03 02 <client> <sequence>  their answers
     03 03 <generation 4> <digest 16>   answers to those who have a key instead
-    03 04 ..., 09 ...          rows of a sharded cluster (`cells.shards`)
+    03 04 ..., 09 ...          rows of a sharded cluster (`shards`)
 
 Spaces are ordered, so each is one contiguous range, and a user's order is the order of the rows.
 Numbers are 8 bytes, big-endian.

@@ -107,7 +107,7 @@ class Machine:
         self._migrated = state.get(keys.MIGRATED)
         """Only a migration writes this row, before any machine exists."""
         self.shards = state.get(shards.TABLE)
-        """The status of each shard (`cells.shards`); None unless the cluster is sharded."""
+        """The status of each shard (`shards`); None unless the cluster is sharded."""
         self._has_request_id = False
         self._clients = Clients(state)
         self._caller = NOBODY

@@ -75,7 +75,7 @@ class UserSpace:
         self.migrated = migrated
         """The row `keys.MIGRATED`, which sends need."""
         self.shards: bytes | None = None
-        """The status of each shard (`cells.shards`); None if the cluster is not sharded."""
+        """The status of each shard (`machine.shards`); None if the cluster is not sharded."""
         self.foreign: StateReader = self.state
         """Where the rows of other owners are read (`cells.foreign`)."""
         self.looked_at = 0
