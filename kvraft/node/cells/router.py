@@ -265,6 +265,8 @@ class _Write:
                 (answer,) = await self._propose_parts(cell_id, [part])
             except RequestError as error:
                 self._errors[at] = error  # its entries return when their lease ends
+                if error.applied == "unknown":
+                    self._in_doubt.add(at)
                 continue
             self._answers[at] = answer
             response = answer.result.response if isinstance(answer.result, UserDataResult) else None
