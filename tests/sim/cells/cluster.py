@@ -55,7 +55,7 @@ class Rows(PlainState):
 
 def apply_entry(machine: Machine, data: bytes, term: int) -> Answer:
     """Applies an entry with one command."""
-    machine.allowance = 2 * ENDLESS  # so that it never pauses
+    machine.allowance = 2 * ENDLESS - 1  # so that it never pauses
     (group,) = machine.apply(data, term)
     return group.answers[0]
 
