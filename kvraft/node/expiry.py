@@ -11,10 +11,14 @@ first entry of its own term, and with it everything that was committed before.
 Time is what the leaders stamp their batches with (`leader_clock`), and the machine's clock never goes back.
 So an election makes no lease longer or shorter by itself; what may make one shorter is that most
 clocks are ahead of the ones before.
+
+The sessions of a sharded cluster keep working while cell 0 is down, but their leases cannot be renewed. After
+an outage, cell 0 therefore gives the holders of leases without keys `GRACE_MS` to renew them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 
 from kvraft.api.errors import RequestError
@@ -27,6 +31,12 @@ from kvraft.node.core import Proposer
 from kvraft.storage.interfaces import StateReader
 
 LOOK_INTERVAL_MS = 500
+GRACE_MS = 4_000
+"""Several times the longest reconnect backoff of the client libraries."""
+STALL_MS = 2_000
+"""A longer interval between two looks counts as an outage."""
+LEASES_AT_ONCE_MAX = 5_000
+"""Examined in one turn during the grace period."""
 CLIENTS_INTERVAL_MS = 60_000
 CLIENTS_AT_ONCE_MAX = 5_000
 """That are looked at in one turn."""
@@ -37,7 +47,7 @@ CANDIDATES_MAX = 100
 class Expiry:
     """The watch over what is to end, of one replica."""
 
-    __slots__ = ("_clients_due_ms", "_is_proposed", "_last_client", "due_ms")
+    __slots__ = ("_clients_due_ms", "_grace_until_ms", "_is_proposed", "_last_client", "_led_ms", "due_ms")
 
     def __init__(self, now_ms: int) -> None:
         self.due_ms = now_ms
@@ -46,6 +56,9 @@ class Expiry:
         self._last_client = 0
         """That was looked at."""
         self._is_proposed = False
+        self._led_ms: int | None = None
+        """The time of the previous look, if this node was the leader then."""
+        self._grace_until_ms = 0
 
     def look(
         self, replica: Proposer, now_ms: int, stamp_ms: int, *, leaps: bool, answers_before: int = 0
@@ -55,10 +68,16 @@ class Expiry:
         nothing tells the others, who say how long leases live. `answers_before`: the revision before which
         answers about users are to go; 0: they may stay."""
         self.due_ms = now_ms + LOOK_INTERVAL_MS
+        if self._led_ms is None or now_ms - self._led_ms > STALL_MS:
+            self._grace_until_ms = now_ms + GRACE_MS
+        self._led_ms = now_ms if replica.knows_all_committed else None
         if self._is_proposed or not replica.knows_all_committed:
             return
         clock_ms = max(replica.machine.clock_ms, stamp_ms)
-        ended = list(islice(leases.due(replica.state, clock_ms), CANDIDATES_MAX))
+        due_leases = leases.due(replica.state, clock_ms)
+        if now_ms < self._grace_until_ms and replica.machine.shards is not None:
+            due_leases = _without_grace(replica.state, islice(due_leases, LEASES_AT_ONCE_MAX))
+        ended = list(islice(due_leases, CANDIDATES_MAX))
         idle = self._idle_clients(replica.state, now_ms, clock_ms)
         user_data = due.exists(replica.state, clock_ms) or keyed_answers.has_forgettable(
             replica.state, clock_ms
@@ -101,3 +120,10 @@ class Expiry:
         self._is_proposed = False
         if isinstance(answer, Answer):
             self.due_ms = 0
+
+
+def _without_grace(state: StateReader, lease_ids: Iterator[int]) -> Iterator[int]:
+    """Yields the leases that hold keys, such as locks, or that have already begun to end."""
+    for lease_id in lease_ids:
+        if leases.get(state, lease_id) is None or next(leases.attached(state, lease_id), None) is not None:
+            yield lease_id

@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Literal, Self
 
@@ -198,6 +198,8 @@ class HeldLease:
 
     __slots__ = (
         "_clock",
+        "_confirm",
+        "_confirming",
         "_failover",
         "_failure",
         "_is_held",
@@ -230,6 +232,9 @@ class HeldLease:
         self._timer: asyncio.TimerHandle | None = None
         self._renewals: set[asyncio.Task[None]] = set()
         """The attempts that are under way."""
+        self._confirm: Callable[[], Awaitable[bool]] | None = None
+        """Set by a gateway: checks that the lease is still in effect, without renewing it."""
+        self._confirming: asyncio.Task[None] | None = None
         self._failure: BaseException | None = None
         """A bug that ended the renewals."""
         self._on_lost = deque[Callable[[], None]]()
@@ -347,6 +352,11 @@ class HeldLease:
             self._renewals.add(renewal)
             renewal.add_done_callback(self._renewed)
             self._renew_at_s = now_s + self._patience_s
+            is_overdue = self._until_s - now_s < self.ttl_s / 2
+            if is_overdue and self._confirm is not None and self._confirming not in self._renewals:
+                self._confirming = loop.create_task(self._extend(self._confirm))
+                self._renewals.add(self._confirming)
+                self._confirming.add_done_callback(self._renewed)
         self._timer = loop.call_later(max(0.0, min(self._until_s, self._renew_at_s) - now_s), self._look)
 
     @property
@@ -367,6 +377,12 @@ class HeldLease:
             leaving.cancel()
         if not self._is_lost:  # what somebody was told stays so
             self._lives_since(sent_s)
+
+    async def _extend(self, confirm: Callable[[], Awaitable[bool]]) -> None:
+        """Postpones the loss if the lease is confirmed. Renewals continue."""
+        sent_s = self._clock()
+        if await confirm() and not self.is_lost:
+            self._until_s = max(self._until_s, sent_s + self.ttl_s)
 
     def _renewed(self, renewal: asyncio.Task[None]) -> None:
         """An attempt has ended, somehow."""

@@ -299,7 +299,7 @@ class Messages:
         session: DeviceSession
         if epoch is None:
             check_number("ttl_s", ttl_s, LEASE_TTL_MS_MIN // 1_000, LEASE_TTL_MS_MAX // 1_000)
-            session = OwnSession(self._sessions.gateway("", ttl_s), user_id, device_id)
+            session = OwnSession(self._sessions.gateway("", ttl_s, outlast_cell0=True), user_id, device_id)
         else:
             session = GivenSession(epoch)
         reception = Reception(

@@ -68,6 +68,6 @@ class SyncSessions(Blocking[Sessions]):
         """Watches the presence of users, as `Sessions.watch_presence`."""
         return SyncPresenceWatch(self._service.watch_presence(viewer_id, user_ids), self._thread)
 
-    def gateway(self, address: str, ttl_s: float = 10.0) -> SyncGateway:
+    def gateway(self, address: str, ttl_s: float = 10.0, *, outlast_cell0: bool = False) -> SyncGateway:
         """Returns a context manager that holds sessions. See `Sessions.gateway`."""
-        return SyncGateway(self._service.gateway(address, ttl_s), self._thread)
+        return SyncGateway(self._service.gateway(address, ttl_s, outlast_cell0=outlast_cell0), self._thread)

@@ -2,6 +2,7 @@
 
 sessions             `client.sessions`: devices, sessions, presence and gateways
 session_results      result types of `client.sessions`
+session_probe        checks sessions while their lease cannot be renewed
 session_watch        watches on sessions
 presence_watch       presence subscriptions
 settings             `client.settings`: history retention and presence privacy

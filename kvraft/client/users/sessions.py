@@ -19,6 +19,7 @@ from kvraft.client.releases import Releases
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.presence_watch import PresenceWatch
+from kvraft.client.users.session_probe import SessionProbe
 from kvraft.client.users.session_results import (
     CloseSessionResult,
     Device,
@@ -216,7 +217,7 @@ class Sessions:
         """Watches the presence of 1 to 500 users, as visible to the viewer."""
         return PresenceWatch(self._failover, viewer_id=viewer_id, user_ids=tuple(user_ids))
 
-    def gateway(self, address: str, ttl_s: float = 10.0) -> Gateway:
+    def gateway(self, address: str, ttl_s: float = 10.0, *, outlast_cell0: bool = False) -> Gateway:
         """Returns a context manager that holds sessions until the block exits or the process dies.
 
             async with client.sessions.gateway("10.0.0.7:443") as gateway:
@@ -225,8 +226,12 @@ class Sessions:
                     ...
 
         A gateway's sessions share one lease, and a client's receivers share one stream to the leader.
+
+        A sharded cluster renews leases in cell 0. With `outlast_cell0`, failed renewals do not set `lost`
+        while another cell confirms that the gateway's sessions are open. `lost` may then be set up to one TTL
+        after the lease has expired, so do not attach keys to it.
         """
-        return Gateway(self, self._leases.hold(ttl_s), self._releases, address)
+        return Gateway(self, self._leases.hold(ttl_s), self._releases, address, outlast_cell0=outlast_cell0)
 
 
 @checked
@@ -241,13 +246,24 @@ class Gateway:
     is propagating.
     """
 
-    __slots__ = ("_lease", "_releases", "_sessions", "address")
+    __slots__ = ("_lease", "_probe", "_releases", "_sessions", "address")
 
-    def __init__(self, sessions: Sessions, lease: HeldLease, releases: Releases, address: str) -> None:
+    def __init__(
+        self,
+        sessions: Sessions,
+        lease: HeldLease,
+        releases: Releases,
+        address: str,
+        *,
+        outlast_cell0: bool = False,
+    ) -> None:
         self._sessions = sessions
         self._releases = releases
         self._lease = lease
         self.address = address
+        self._probe = SessionProbe(sessions.get) if outlast_cell0 else None
+        if self._probe is not None:
+            lease._confirm = self._probe.finds_open
 
     @property
     def lost(self) -> asyncio.Event:
@@ -280,6 +296,8 @@ class Gateway:
             opened = await self._sessions.open(
                 user_id, device_id, lease_id, gateway_address=self.address, mode=mode, info=info
             )
+            if self._probe is not None:
+                self._probe.add(opened.session)
             return opened.session
 
         return await self._releases.take(take, self.close)
@@ -287,6 +305,8 @@ class Gateway:
     async def close(self, session: Session) -> bool:
         """Closes a session of this gateway, even if cancelled. Returns False if the session has already ended
         or moved to another gateway."""
+        if self._probe is not None:
+            self._probe.discard(session)
         closed = await self._releases.run(
             lambda: self._sessions.close(session.user_id, session.device_id, session.epoch)
         )
