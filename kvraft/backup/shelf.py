@@ -2,6 +2,7 @@
 
     chat-20261220T031500Z.kvraft        a backup that was verified after it was written
     chat-20261220T041500Z.kvraft.part   one in the making, or what a node left that was killed
+    chat-20261220T051500Z.cells/        a backup of a sharded cluster (`kvraft.backup.cell_set`)
     chat-erasures.jsonl                 who was erased (`kvraft.backup.erasures`)
 
 Plain code that blocks, for threads.
@@ -12,11 +13,13 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterator
+import shutil
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO
 
+from kvraft.backup import cell_set
 from kvraft.backup.parts import Backup, verify
 from kvraft.storage.data_directory import fsync_directory
 
@@ -33,15 +36,13 @@ class Shelf:
 
     def backups(self) -> dict[datetime, Path]:
         """Returns those that are whole, by when each was begun."""
-        return dict(self._named(".kvraft"))
+        return dict((*self._named(".kvraft"), *self._named(".cells")))
 
     def begin(self, time: datetime) -> tuple[Path, IO[bytes]]:
         """Returns the name that a backup will have, and its file, which only its owner can read. What was
         left unfinished is deleted: one node at a time does this."""
-        for _, left in self._named(".kvraft.part"):
-            left.unlink(missing_ok=True)
-        path = self._directory / f"{self._cluster_name}-{time.strftime(_TIME)}.kvraft"
-        return path, open(_part(path), "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
+        path = self._next(time, ".kvraft")
+        return path, create(_part(path))
 
     def keep(self, path: Path, file: IO[bytes], key: bytes | None) -> Backup:
         """Reads a file again that was written, and gives it its name if it is sound. Raises BackupError."""
@@ -60,6 +61,52 @@ class Shelf:
             file.close()
             _part(path).unlink(missing_ok=True)
 
+    def begin_cells(self, time: datetime) -> tuple[Path, Path]:
+        """Like `begin`, for a sharded cluster. Also returns the directory for the files of the cells."""
+        path = self._next(time, ".cells")
+        _part(path).mkdir(mode=0o700)
+        return path, _part(path)
+
+    def keep_cells(
+        self, path: Path, hold_id: int, cell_ids: Sequence[int], key: bytes | None
+    ) -> dict[int, Backup]:
+        """Verifies the files, adds the manifest, and gives the directory its name. Raises BackupError."""
+        unfinished, found = _part(path), dict[int, Backup]()
+        for cell_id in cell_ids:
+            with (unfinished / cell_set.file_name(cell_id)).open("r+b") as written:
+                os.fsync(written.fileno())
+                found[cell_id] = verify(written, key)
+        with create(unfinished / cell_set.MANIFEST) as manifest:
+            manifest.write(cell_set.manifest_of(hold_id, found))
+            manifest.flush()
+            os.fsync(manifest.fileno())
+        listed = cell_set.CellSet.read(unfinished)
+        for cell_id, backup in found.items():
+            listed.check(cell_id, backup)
+        fsync_directory(unfinished)
+        unfinished.rename(path)
+        fsync_directory(self._directory)
+        return found
+
+    def discard_cells(self, path: Path) -> None:
+        """Like `discard`, for a sharded cluster."""
+        shutil.rmtree(_part(path), ignore_errors=True)
+
+    def delete(self, path: Path) -> None:
+        """Deletes a backup, unless another node has."""
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_dir():
+                shutil.rmtree(path.rename(_part(path)))  # a partly deleted one must not count as a backup
+            else:
+                path.unlink()
+
+    def _next(self, time: datetime, ending: str) -> Path:
+        for _, left in self._named(".kvraft.part"):
+            left.unlink(missing_ok=True)
+        for _, left in self._named(".cells.part"):
+            shutil.rmtree(left, ignore_errors=True)
+        return self._directory / f"{self._cluster_name}-{time.strftime(_TIME)}{ending}"
+
     def _named(self, ending: str) -> Iterator[tuple[datetime, Path]]:
         """Yields the files of this cluster alone: `chat` is not `chat-eu`."""
         name = re.compile(rf"{re.escape(self._cluster_name)}-([0-9]{{8}}T[0-9]{{6}}Z){re.escape(ending)}")
@@ -68,6 +115,11 @@ class Shelf:
             if match is not None:
                 with contextlib.suppress(ValueError):  # digits that are no time: it is not ours
                     yield datetime.strptime(match[1], _TIME).replace(tzinfo=UTC), path
+
+
+def create(path: Path) -> IO[bytes]:
+    """Creates a file that only its owner can read."""
+    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
 
 
 def _part(path: Path) -> Path:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -32,6 +32,8 @@ PROBE_S = 0.5
 CONNECT_S = 0.5
 ACCEPT_S = 2.0
 """How long a node may take to accept a tunnel."""
+BACKUP_PART_S = 60.0
+"""How long either end of a backup waits for the other."""
 
 
 @dataclass(slots=True)
@@ -103,6 +105,23 @@ class CellLinks:
             tunnel.close()
             raise
         return tunnel
+
+    async def backup(self, cell_id: int) -> AsyncGenerator[bytes, None]:
+        address, stub = await self.connect(cell_id)
+        call = stub.BackUp(cell_peer_pb2.BackUpRequest(envelope=self.envelope(cell_id)))
+        try:
+            while isinstance(
+                frame := await asyncio.wait_for(call.read(), BACKUP_PART_S), cell_peer_pb2.BackUpResponse
+            ):
+                self.note_reply(cell_id, address, frame.reply)
+                if not frame.part:
+                    return
+                yield frame.part
+        except (grpc.aio.AioRpcError, TimeoutError):
+            self.note_failure(cell_id, address)
+        finally:
+            call.cancel()
+        raise RequestError.of(Reason.NO_LEADER, f"the backup of cell {cell_id} was interrupted")
 
     def failing_since_s(self, cell_id: int) -> float | None:
         return self._cell(cell_id).failing_since_s

@@ -4,9 +4,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import hmac
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from typing import Any
+
+import grpc.aio
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -16,6 +20,7 @@ from kvraft.machine import shards
 from kvraft.node import ephemeral
 from kvraft.node.serving import Serving
 from kvraft.peers import cell_answers
+from kvraft.peers.cell_links import BACKUP_PART_S
 from kvraft.raft.types import Term
 from kvraft.v1 import message_pb2
 
@@ -24,12 +29,17 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
     """Serves one node."""
 
     def __init__(
-        self, node: Serving, cluster_name: str, check_commands: Callable[[Sequence[bytes], Term], None]
+        self,
+        node: Serving,
+        cluster_name: str,
+        check_commands: Callable[[Sequence[bytes], Term], None],
+        backup_parts: Callable[[], AsyncGenerator[bytes, None]],
     ) -> None:
         """`check_commands` raises RequestError for a command that must not enter the log."""
         self._node = node
         self._cluster_name = cluster_name
         self._check_commands = check_commands
+        self._backup_parts = backup_parts
 
     async def Propose(self, request: cell_peer_pb2.ProposeRequest, _context: Any) -> Any:
         async def propose() -> cell_peer_pb2.ProposeResponse:
@@ -75,6 +85,18 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         await context.write(accepted)
         if not accepted.reply.HasField("error") and (serve := self._node.cells.on_tunnel) is not None:
             await serve(first, frames, context.write)
+
+    async def BackUp(self, request: cell_peer_pb2.BackUpRequest, context: Any) -> None:
+        async def send_parts() -> cell_peer_pb2.BackUpResponse:
+            self._check_ready(needs_leader=False)
+            async with aclosing(self._backup_parts()) as parts:
+                async for part in parts:
+                    async with asyncio.timeout(BACKUP_PART_S):  # the read snapshot pins pages meanwhile
+                        await context.write(cell_peer_pb2.BackUpResponse(part=part))
+            return cell_peer_pb2.BackUpResponse()
+
+        with suppress(TimeoutError, grpc.aio.InternalError):  # the caller has stalled or gone
+            await context.write(await self._serve(request.envelope, send_parts, cell_peer_pb2.BackUpResponse))
 
     def _check_ready(self, *, needs_leader: bool) -> None:
         """Raises RequestError unless this node can act for a client. Before it has joined, it cannot verify

@@ -19,7 +19,7 @@ from kvraft.rpc.sending import send
 from kvraft.storage.chunks import chunks
 from kvraft.storage.data_directory import FORMAT_VERSION
 from kvraft.storage.interfaces import Identity, StateView
-from kvraft.v1 import backup_pb2, cell_pb2
+from kvraft.v1 import backup_pb2
 from kvraft.version import __version__
 
 
@@ -47,6 +47,13 @@ async def parts_of(node: Serving, identity: Identity) -> AsyncGenerator[backup_p
             row_count=row_count, key_count=key_count, state_digest=view.applied.digest
         )
         yield backup_pb2.BackupResponse(summary=summary)
+
+
+async def encoded_parts(node: Serving, identity: Identity) -> AsyncGenerator[bytes, None]:
+    """Like `parts_of`, serialized."""
+    async with aclosing(parts_of(node, identity)) as parts:
+        async for part in parts:
+            yield await asyncio.to_thread(part.SerializeToString)
 
 
 def _manifest(node: Serving, identity: Identity, view: StateView) -> backup_pb2.BackupManifest:
@@ -82,6 +89,5 @@ def _cell(view: StateView, clock_ms: int) -> backup_pb2.BackupCell | None:
             f"this is only cell {cell.cell_id} of a sharded cluster; back up all cells with a current "
             "`kvctl backup create`",
         )
-    cells = directory.read(view).cells
-    cell_ids = [each.cell_id for each in cells if each.state != cell_pb2.CELL_STATE_REMOVED]
+    cell_ids = [each.cell_id for each in directory.live_cells(directory.read(view))]
     return backup_pb2.BackupCell(cell_id=cell.cell_id, hold_id=hold_id, cell_ids=cell_ids)

@@ -15,8 +15,8 @@ from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 from kvraft.internal.v1.cell_pb2 import CellCommand, MapCommand
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import shards
-from kvraft.machine.cells import copies, directory
-from kvraft.node.cells import host
+from kvraft.machine.cells import commands, copies, directory
+from kvraft.node.cells import holds, host
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
@@ -27,6 +27,7 @@ from kvraft.v1 import cell_pb2, common_pb2
 ADDRESSES_MAX = 16
 HOLD_S_MAX = 60
 _SECRET_BYTES = 32
+_HELD_RETRIES, _HELD_RETRY_S = 8, 0.25
 
 
 class CellServicer:
@@ -63,7 +64,7 @@ class CellServicer:
             status.cell.state, status.shard_count = cell.state, owners.count(cell.cell_id)
             return status
 
-        listed = _live(shard_map) or [cell_pb2.Cell(state=cell_pb2.CELL_STATE_OPEN)]
+        listed = directory.live_cells(shard_map) or [cell_pb2.Cell(state=cell_pb2.CELL_STATE_OPEN)]
         return cell_pb2.ListCellsResponse(
             header=self._header(), cells=await asyncio.gather(*map(status_of, listed))
         )
@@ -134,7 +135,7 @@ class CellServicer:
         check_most("shard_count", request.shard_count, MOVE_SHARDS_MAX)
         check_most("first_shard", request.first_shard, SHARDS - request.shard_count)
         request.DiscardUnknownFields()
-        shard_map = await self._change(MapCommand(begin=request))
+        shard_map = await self._begin_move(request)
         return cell_pb2.MoveShardsResponse(header=self._header(), shard_map=shard_map)
 
     async def AbortMove(
@@ -151,25 +152,23 @@ class CellServicer:
         if not request.hold_id:
             raise invalid("hold_id", "must not be 0")
         cells, duration_ms = self._node.cells, request.duration.ToMilliseconds()
-        shard_map = await self._current_map()
-        if not duration_ms:
-            held = await self._release(shard_map, request.hold_id)
-            return cell_pb2.HoldCellsResponse(header=self._header(), shard_map=shard_map, held=held)
-        hold = CellCommand(hold={"hold_id": request.hold_id, "duration_ms": duration_ms})
-        await host.apply(cells, 0, hold)  # first, as it stops moves
-        try:
-            shard_map = await self._current_map()
-            for cell in _live(shard_map)[1:]:
-                await host.apply(cells, cell.cell_id, hold)
-        except RequestError:
-            await self._release(shard_map, request.hold_id)
-            raise
-        return cell_pb2.HoldCellsResponse(header=self._header(), shard_map=shard_map, held=True)
+        shard_map, held = await self._current_map(), True
+        if duration_ms:
+            shard_map = await holds.hold(cells, request.hold_id, duration_ms)
+        else:
+            held = await holds.release(cells, shard_map, request.hold_id)
+        return cell_pb2.HoldCellsResponse(header=self._header(), shard_map=shard_map, held=held)
 
-    async def _release(self, shard_map: cell_pb2.ShardMap, hold_id: int) -> bool:
-        release = CellCommand(hold={"hold_id": hold_id})
-        calls = (host.apply(self._node.cells, cell.cell_id, release) for cell in _live(shard_map))
-        return not any(await asyncio.gather(*calls, return_exceptions=True))
+    async def _begin_move(self, request: cell_pb2.MoveShardsRequest) -> cell_pb2.ShardMap:
+        """Waits out the short hold of a backup, which may fall between two moves of a plan."""
+        for _ in range(_HELD_RETRIES):
+            try:
+                return await self._change(MapCommand(begin=request))
+            except RequestError as error:
+                if commands.HELD not in str(error):
+                    raise
+            await asyncio.sleep(_HELD_RETRY_S)
+        return await self._change(MapCommand(begin=request))
 
     async def _change(self, change: MapCommand) -> cell_pb2.ShardMap:
         await host.apply(self._node.cells, 0, CellCommand(change_map=change))
@@ -182,10 +181,6 @@ class CellServicer:
         if cells.is_sharded:
             cells.learn(await host.read_map(cells))
         return cells.shard_map()
-
-
-def _live(shard_map: cell_pb2.ShardMap) -> list[cell_pb2.Cell]:
-    return [cell for cell in shard_map.cells if cell.state != cell_pb2.CELL_STATE_REMOVED]
 
 
 def _check_new_cell(request: cell_pb2.AddCellRequest) -> None:

@@ -239,7 +239,9 @@ class _Server:
         self._supervisor = supervisor
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
-        self._cell_links = sharding.connect(config, self._node, tls, peer_port, self._address_book)
+        self._cell_links = sharding.connect(
+            config, self._node, identity, tls, peer_port, address_book=self._address_book
+        )
         self._disk.start(self._node)
         self._network.start(self._node)
         self._client_server = servers.server(client_limits(config), config.transport)

@@ -8,7 +8,7 @@ comes first. The leader comes last, as it has most to do.
 Nodes may share the directory, or have one each. So every one of them deletes what is old in its own, and
 keeps the list of erased users there. All times are the cluster's: the clock of a node may be wrong.
 
-A sharded cluster makes none: backups of its cells at different times could not be restored together.
+In a sharded cluster, the nodes of cell 0 back up all cells together. Each cell keeps its own erasure list.
 """
 
 from __future__ import annotations
@@ -21,30 +21,30 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import IO
 
 import structlog
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import LEASE_TTL_MS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.backup import cell_set
 from kvraft.backup.erasures import ErasureList
 from kvraft.backup.errors import BackupError
-from kvraft.backup.frames import FrameWriter
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
 from kvraft.backup.shelf import Shelf
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases, shards
+from kvraft.machine.cells import directory
 from kvraft.machine.machine import read_revision
 from kvraft.machine.users import audit
 from kvraft.node.serving import Serving
 from kvraft.rescue.restoring import rehearse
-from kvraft.rpc.backups import parts_of
+from kvraft.rpc.backups import encoded_parts
+from kvraft.server import backup_files
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Identity
-from kvraft.v1 import backup_pb2
 
 logger = structlog.get_logger(__name__)
 
@@ -99,10 +99,10 @@ class ScheduledBackups:
         self._identity = identity
         self._settings = settings
         self.interval = settings.interval
-        # The cells of a cluster share its name. Only cell 0 can have backups, from before it was sharded.
+        # The cells of a cluster share its name. Only cell 0 has backups.
         self._cell_shelf = Shelf(settings.directory, f"{identity.cluster_name}.cell{settings.cell}")
         self._shelf = self._cell_shelf if settings.cell else Shelf(settings.directory, identity.cluster_name)
-        self._has_warned = False
+        self.makes_backups = not settings.cell
         interval_s = settings.interval.total_seconds()
         self._look_s, self._work_ttl_s = min(LOOK_S, interval_s / 10), min(WORK_TTL_S, interval_s)
         self._looked_away = 0
@@ -149,12 +149,7 @@ class ScheduledBackups:
 
     async def _back_up(self) -> None:
         """Makes a backup if one is due and no other node does."""
-        if self._is_sharded:
-            if not self._has_warned:
-                self._has_warned = True
-                logger.error("a sharded cluster makes no scheduled backups: schedule `kvctl backup create`")
-            return
-        if self._is_new_enough:
+        if not self.makes_backups or self._is_new_enough or directory.read(self._node.state).moves:
             return
         if self._node.leads and len(self._node.members.voters) > 1 and self._looked_away < LEADER_LOOKS:
             self._looked_away += 1
@@ -180,22 +175,20 @@ class ScheduledBackups:
         """Writes a backup, reads it again, lets go of old ones, and hands it on."""
         settings = self._settings
         key = None if settings.key_file is None else await asyncio.to_thread(settings.key_file.read_bytes)
-        path, file = await asyncio.to_thread(self._shelf.begin, _time(self._node.clock_ms))
-        try:
-            writer = FrameWriter(key)
-            await asyncio.to_thread(file.write, writer.head)
-            async with contextlib.aclosing(parts_of(self._node, self._identity)) as parts:
-                async for part in parts:
-                    await asyncio.to_thread(_write, file, writer, part)
-            made = await asyncio.to_thread(self._shelf.keep, path, file, key)
-        except BaseException:
-            self._shelf.discard(path, file)
-            raise
-        logger.info("backup created", file=str(path), revision=made.revision, rows=made.row_count)
+        time, parts = _time(self._node.clock_ms), encoded_parts(self._node, self._identity)
+        if self._is_sharded:
+            path, saved = await backup_files.save_cells(self._shelf, time, key, parts, self._node.cells)
+            files = {path / cell_set.file_name(cell_id): backup for cell_id, backup in saved.items()}
+        else:
+            path, made = await backup_files.save(self._shelf, time, key, parts)
+            files = {path: made}
+        for file, backup in files.items():
+            logger.info("backup created", file=str(file), revision=backup.revision, rows=backup.row_count)
         # Before whatever may fail: a backup that is tried again and again must not fill the disk.
         await self._prune()
         if leases.get(self._node.state, LOADED) is None and self._fits_copy():
-            await asyncio.to_thread(rehearse, path, key, settings.scratch)
+            for file in files:
+                await asyncio.to_thread(rehearse, file, key, settings.scratch)
             await self._renew(LOADED, WEEK_S)
             logger.info("backup loaded", file=str(path))
         await self._hand_on(path)
@@ -217,7 +210,7 @@ class ScheduledBackups:
             gone.append(overdue)
         self._last = done
         for time in gone:
-            await asyncio.to_thread(backups[time].unlink, missing_ok=True)
+            await asyncio.to_thread(self._shelf.delete, backups[time])
             logger.info("old backup deleted", file=str(backups[time]))
         ahead = {path for time, path in backups.items() if time > now}
         for path in ahead - self._ahead:
@@ -284,10 +277,6 @@ class ScheduledBackups:
 
 def _time(time_ms: int) -> datetime:
     return datetime.fromtimestamp(time_ms / 1_000, UTC)
-
-
-def _write(file: IO[bytes], writer: FrameWriter, part: backup_pb2.BackupResponse) -> None:
-    file.write(writer.frame(part.SerializeToString()))
 
 
 async def _run(command: list[str]) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import cell_peer_pb2_grpc
 from kvraft.machine import shards
@@ -10,13 +12,21 @@ from kvraft.node.node import Node
 from kvraft.peers.cell_links import CellLinks
 from kvraft.peers.cell_service import CellPeerServicer
 from kvraft.peers.port import PeerPort
+from kvraft.rpc.backups import encoded_parts
 from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.server.tls import NodeTls
 from kvraft.storage.errors import DataDirectoryError
+from kvraft.storage.interfaces import Identity
 
 
 def connect(
-    config: ServerConfig, node: Node, tls: NodeTls, port: PeerPort, address_book: AddressBook
+    config: ServerConfig,
+    node: Node,
+    identity: Identity,
+    tls: NodeTls,
+    port: PeerPort,
+    *,
+    address_book: AddressBook,
 ) -> CellLinks:
     """Returns the node's links, to be closed. Raises DataDirectoryError if its data is another cell's."""
     stored = shards.cell(node.state)
@@ -28,6 +38,8 @@ def connect(
     cells = node.cells
     cells.cell_id, cells.endpoint.address_book = config.cell, address_book
     cells.links = links = CellLinks(cells, config.cluster_name, tls.to_peers, config.transport)
-    service = CellPeerServicer(node, config.cluster_name, check_commands)
+    service = CellPeerServicer(
+        node, config.cluster_name, check_commands, partial(encoded_parts, node, identity)
+    )
     cell_peer_pb2_grpc.add_CellPeerServiceServicer_to_server(service, port.cells)
     return links

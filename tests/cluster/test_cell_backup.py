@@ -158,3 +158,74 @@ def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(t
                 await stale.auth.who_am_i()
 
     asyncio.run(story())
+
+
+def test_scheduled_backups_cover_every_cell_and_can_be_restored(tmp_path: Path) -> None:
+    (shelf := tmp_path / "backups").mkdir()
+    (copies := tmp_path / "copies").mkdir()
+    (key := tmp_path / "key").write_bytes(bytes(range(32)))
+    flags = [
+        f"--backup-directory={shelf}",
+        "--backup-interval-ms=5000",
+        "--backup-keep=last=1",
+        f"--backup-key-file={key}",
+        f"--backup-command=cp -r -t {copies}",
+    ]
+
+    async def next_backup() -> Path:
+        """Waits until a backup that began after this call is the only one, and returns its copy."""
+        earlier = {each.name.removesuffix(".part") for each in shelf.glob("test-2*")}
+        found: list[Path] = []
+
+        async def is_there() -> bool:
+            found[:] = [copies / each.name for each in shelf.glob("test-2*") if each.suffix != ".part"]
+            if len(found) != 1 or found[0].name in earlier or not found[0].is_dir():
+                return False
+            sizes = [
+                {each.name: each.stat().st_size for each in place.iterdir()}
+                for place in (found[0], shelf / found[0].name)
+            ]
+            return sizes[0] == sizes[1]
+
+        await eventually(is_there, "a new backup replaces the older ones")
+        return found[0]
+
+    async def story() -> None:
+        old = Cells(tmp_path / "old", auth=True, flags=flags)
+        new = Cells(tmp_path / "new", joined=False)
+        async with old, old.client() as client, old.admin() as admin:
+            for user_id in ("ann", "bob", "eve"):
+                await client.sessions.register_device(user_id, "phone")
+            await client.groups.create("team", "ann", member_ids=["bob"])
+            for user_id in ("bob", "eve"):
+                await old.move(user_id, 1)
+            await client.messages.send("ann", group="team", text="1")
+            saved = await next_backup()
+            await admin.admin.erase_user("eve")
+            lists = [shelf / f"test.cell{cell_id}-erasures.jsonl" for cell_id in range(2)]
+
+            async def is_listed() -> bool:
+                return "erase-user" in lists[1].read_text()
+
+            await eventually(is_listed, "the erasure is listed")
+        for cell_id, cluster in new.clusters.items():
+            cluster.certificates, cluster.auth = old[0].certificates, old[0].auth
+            erasures = [f"--erasures={each}" for each in lists]
+            result = restore_cell(saved, cell_id, cluster, f"--encryption-key={key}", *erasures)
+            assert f"Users erased again: {cell_id}" in result.stdout, result.output
+        async with new, new.client() as restored:
+            await new.add(1)
+            await new.settled()
+            assert await texts_by_group(restored, "bob") == {"team": [1]}
+
+    asyncio.run(story())
+
+
+def test_a_move_waits_for_a_short_hold(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with Cells(tmp_path) as cells:
+            await cells.call("HoldCells", hold_id=1, duration={"nanos": 500_000_000})
+            await cells.move_shards(7, 1)
+            assert (await cells.shard_map()).owners[7] == 1
+
+    asyncio.run(story())

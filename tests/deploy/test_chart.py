@@ -67,7 +67,6 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
             "cells=2,perCell.1.replicas=4",
             "set perCell.1.invitations.4 to what `kvctl member add chat-cell1-4.",
         ),
-        ("cells=2,backups.claimName=a,backups.tokenSecret=b", "backups.tokenSecret needs tls.enabled"),
         ("replica=5", "additional properties 'replica' not allowed"),
     ],
 )
@@ -265,7 +264,6 @@ def test_each_cell_is_its_own_raft_group(tmp_path: Path) -> None:
 @needs_helm
 def test_all_cells_are_restored_together() -> None:
     found = rendered_with("cells=2,backups.claimName=saved,restore.file=monday")
-    assert found["CronJob/chat-backup"]["spec"]["suspend"]
     for name in ("chat", "chat-cell1"):
         assert found[f"StatefulSet/{name}"]["spec"]["replicas"] == 0
         assert f"PersistentVolumeClaim/data-{name}-1" in found
@@ -275,21 +273,3 @@ def test_all_cells_are_restored_together() -> None:
             "--erasures=/backups/chat.cell0-erasures.jsonl",
             "--erasures=/backups/chat.cell1-erasures.jsonl",
         ]
-
-
-@needs_helm
-def test_the_backup_job_of_a_sharded_cluster_may_reach_every_cell() -> None:
-    found = rendered_with(
-        "cells=2,backups.claimName=saved,backups.keySecret=key,backups.tokenSecret=token",
-        "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b",
-    )
-    kubernetes_validate.validate(found["CronJob/chat-backup"], KUBERNETES, strict=True)
-    pod = found["CronJob/chat-backup"]["spec"]["jobTemplate"]["spec"]["template"]
-    volumes = {each["name"]: each for each in pod["spec"]["volumes"]}
-    assert {each["name"] for each in pod["spec"]["containers"][0]["volumeMounts"]} == volumes.keys()
-    assert (
-        volumes["clients"]["secret"]["secretName"] == found["Certificate/chat-backup"]["spec"]["secretName"]
-    )
-    for name in ("chat", "chat-cell1"):
-        sources = found[f"NetworkPolicy/{name}"]["spec"]["ingress"][1]["from"]
-        assert {"podSelector": {"matchLabels": pod["metadata"]["labels"]}} in sources

@@ -34,9 +34,7 @@ _COLUMNS: Columns[CellStatus] = {
     "OUTBOX": lambda each: None if each.error else each.outbox_entries,
     "ENDPOINTS": lambda each: ",".join(each.cell.endpoints),
 }
-_FIRST_CELL = (
-    "the cluster is now sharded: scheduled backups have stopped; schedule 'kvctl backup create' instead"
-)
+_FIRST_CELL = "the cluster is now sharded: each backup is a directory, also for backup_command"
 
 
 @click.group(cls=CommandGroup)

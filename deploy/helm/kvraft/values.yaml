@@ -59,11 +59,6 @@ backups:
   claimName: ""
   # A Secret whose `key` entry encrypts them.
   keySecret: ""
-  # With more than one cell, a CronJob makes the backups. Its schedule (default "15 3 * * *"), the number of backups that it
-  # keeps (default 7), and with RBAC a Secret whose `token` entry has the permission read:all-data:
-  # schedule: "15 3 * * *"
-  # keep: 7
-  # tokenSecret: ""
 
 # The store for media files (docs/operating/media-store.md). Without one, a cluster of several nodes refuses uploads.
 media:

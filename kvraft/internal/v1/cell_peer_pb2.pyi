@@ -187,3 +187,17 @@ class HandOverResponse(_message.Message):
     blocking: int
     reached: int
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., accepting: _Optional[int] = ..., blocking: _Optional[int] = ..., reached: _Optional[int] = ...) -> None: ...
+
+class BackUpRequest(_message.Message):
+    __slots__ = ("envelope",)
+    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    envelope: CellEnvelope
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ...) -> None: ...
+
+class BackUpResponse(_message.Message):
+    __slots__ = ("reply", "part")
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    PART_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    part: bytes
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., part: _Optional[bytes] = ...) -> None: ...

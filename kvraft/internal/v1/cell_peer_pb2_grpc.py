@@ -60,6 +60,11 @@ class CellPeerServiceStub:
                 request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverRequest.SerializeToString,
                 response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverResponse.FromString,
                 _registered_method=True)
+        self.BackUp = channel.unary_stream(
+                '/kvraft.internal.v1.CellPeerService/BackUp',
+                request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpRequest.SerializeToString,
+                response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpResponse.FromString,
+                _registered_method=True)
 
 
 class CellPeerServiceServicer:
@@ -101,6 +106,13 @@ class CellPeerServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def BackUp(self, request, context):
+        """Streams a backup of the cell, which must be held.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_CellPeerServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -128,6 +140,11 @@ def add_CellPeerServiceServicer_to_server(servicer, server):
                     servicer.HandOver,
                     request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverRequest.FromString,
                     response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverResponse.SerializeToString,
+            ),
+            'BackUp': grpc.unary_stream_rpc_method_handler(
+                    servicer.BackUp,
+                    request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpRequest.FromString,
+                    response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -266,6 +283,33 @@ class CellPeerService:
             '/kvraft.internal.v1.CellPeerService/HandOver',
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverRequest.SerializeToString,
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.HandOverResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def BackUp(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/kvraft.internal.v1.CellPeerService/BackUp',
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpRequest.SerializeToString,
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpResponse.FromString,
             options,
             channel_credentials,
             insecure,

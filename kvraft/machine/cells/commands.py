@@ -17,6 +17,7 @@ from kvraft.machine.users.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
 
 SESSIONS_AT_ONCE_MAX = 1_000
+HELD = "a backup is in progress"
 _HOLD = struct.Struct(">QQ")
 
 
@@ -40,7 +41,7 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
                 outbox.confirm(space, entry.source, entry.destination, entry.seq)
         case "change_map":
             if command.change_map.HasField("begin") and _hold_id(space):
-                return directory.refused("a backup is in progress")
+                return directory.refused(HELD)
             failed = routing.refusal(table, shards.HOME, False) or directory.change(space, command.change_map)
         case "shard":
             failed = moves.apply(space, command.shard)

@@ -38,6 +38,11 @@ def refused(cause: str) -> Failed:
     return Failed(Reason.CELL_CHANGE_REFUSED, metadata=(("cause", cause),))
 
 
+def live_cells(shard_map: ShardMap) -> list[Cell]:
+    """Returns the cells that have not been removed."""
+    return [cell for cell in shard_map.cells if cell.state != CELL_STATE_REMOVED]
+
+
 def shards_of(move: ShardMove | MoveShardsRequest) -> range:
     """Returns the shards of a move."""
     return range(move.first_shard, move.first_shard + move.shard_count)

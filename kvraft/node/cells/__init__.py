@@ -10,5 +10,6 @@ local_node    what this package needs from its node
 leading       runs the leader's tasks
 mover         drives moves
 courier       delivers the cross-shard outbox
+holds         pauses all cells for a backup
 replicator    copies the map, auth rows and revocations from cell 0, and ends orphaned sessions
 """

@@ -7,7 +7,7 @@ import contextvars
 import secrets
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Protocol, TypeVar
 
@@ -57,6 +57,10 @@ class Links(Protocol):
     async def tunnel(self, cell_id: int, first: TunnelRequest) -> Tunnel: ...
 
     async def hand_over(self, cell_id: int, request: HandOverRequest) -> HandOverResponse: ...
+
+    def backup(self, cell_id: int) -> AsyncGenerator[bytes, None]:
+        """Yields the encoded parts of the backup of a cell that is held."""
+        ...
 
     def failing_since_s(self, cell_id: int) -> float | None:
         """Returns since when every call to a cell has failed, by the monotonic clock."""

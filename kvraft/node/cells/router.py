@@ -18,13 +18,13 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import plain, shards
-from kvraft.machine.cells import foreign, routing
+from kvraft.machine.cells import directory, foreign, routing
 from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.node.cells.host import Host
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.refusals import request_error
-from kvraft.v1 import cell_pb2, push_pb2
+from kvraft.v1 import push_pb2
 
 PATIENCE_S = 4.0
 """How long a command waits for its cell: longer than an election, and shorter than a client's deadline."""
@@ -253,7 +253,7 @@ class _Write:
         part, kind = Command(user_data=user_data), user_data.WhichOneof("command") or ""
         is_lease = user_data.HasField("lease_push_entries")
         if is_lease:
-            cell_ids = [cell.cell_id for cell in shard_map.cells if cell.state != cell_pb2.CELL_STATE_REMOVED]
+            cell_ids = [cell.cell_id for cell in directory.live_cells(shard_map)]
             first = self._host.random_key()[0] % len(cell_ids)
             cell_ids = cell_ids[first:] + cell_ids[:first]
         else:

@@ -115,7 +115,7 @@ def _seconds_since(seen: Seen, time_ms: int | None) -> Value:
     return 0 if time_ms is None else max(0, seen.node.time_ms() - time_ms) / 1000
 
 
-def _backups(read: Callable[[ScheduledBackups], float]) -> Callable[[Seen], Value | Labelled]:
+def _backups(read: Callable[[ScheduledBackups], Value | Labelled]) -> Callable[[Seen], Value | Labelled]:
     """Reads something of the backups that the cluster makes by itself, if it does."""
 
     def value(seen: Seen) -> Value | Labelled:
@@ -123,6 +123,12 @@ def _backups(read: Callable[[ScheduledBackups], float]) -> Callable[[Seen], Valu
         return {} if backups is None else read(backups)
 
     return value
+
+
+def _last_backup_s(backups: ScheduledBackups) -> Value | Labelled:
+    if not backups.makes_backups:
+        return {}
+    return 0 if backups.done is None else backups.done.timestamp()
 
 
 def _certificates(read: Callable[[Certificate], datetime]) -> Callable[[Seen], Labelled]:
@@ -416,8 +422,8 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         GAUGE,
         "kvraft_backup_timestamp_seconds",
-        "Unix time of the last successful scheduled backup; 0 if there is none.",
-        _backups(lambda backups: 0 if backups.done is None else backups.done.timestamp()),
+        "Unix time of the last successful scheduled backup; 0 if there is none. Only in cell 0.",
+        _backups(_last_backup_s),
     ),
     Metric(
         GAUGE,

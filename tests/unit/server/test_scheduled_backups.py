@@ -84,12 +84,19 @@ def test_the_one_just_made_stays_whatever_a_clock_has_left(tmp_path: Path) -> No
     asyncio.run(story())
 
 
-def test_cell_0_of_a_sharded_cluster_makes_none_but_keeps_the_erasure_list(tmp_path: Path) -> None:
+def test_a_sharded_cluster_postpones_its_backup_during_a_move_but_keeps_the_erasure_list(
+    tmp_path: Path,
+) -> None:
     async def story() -> None:
         at = Story(tmp_path)
         await at.write(command_pb2.Command(cell={"join": {"secret": b"secret"}}))
+        for change in (
+            {"put_cell": {"cell_id": 1, "members": [{"node_id": 1, "peer_address": "cell1:7002"}]}},
+            {"begin": {"first_shard": 0, "shard_count": 1, "destination": 1}},
+        ):
+            await at.write(command_pb2.Command(cell={"change_map": change}))
         await at.backups.look()
-        assert (at.files, at.backups.done) == (["chat.cell0-erasures.jsonl"], None)
+        assert (at.files, at.backups.done, at.backups.failures) == (["chat.cell0-erasures.jsonl"], None, 0)
         await at.erase("eve")
         await at.backups.look()
         assert "erase-user" in (at.folder / at.files[0]).read_text()

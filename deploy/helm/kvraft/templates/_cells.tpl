@@ -31,10 +31,6 @@ cell's values as `.Values`.
 {{ if gt (int (.Values.cells | default 1)) 1 }}true{{ end }}
 {{- end }}
 
-{{- define "kvraft.hasBackupJob" -}}
-{{ if .Values.backups.claimName }}{{ include "kvraft.isSharded" . }}{{ end }}
-{{- end }}
-
 {{/* Prefix of the values that apply to this cell only. */}}
 {{- define "kvraft.valuesPrefix" -}}
 {{ if .cell }}perCell.{{ .cell }}.{{ end }}

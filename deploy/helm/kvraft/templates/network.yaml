@@ -27,10 +27,6 @@ spec:
         - podSelector:
             matchLabels: {kvraft/gateway: {{ .Release.Name }}}
         {{- end }}
-        {{- if include "kvraft.hasBackupJob" . }}
-        - podSelector:
-            matchLabels: {kvraft/backup: {{ .Release.Name | quote }}}
-        {{- end }}
         {{- toYaml (.Values.networkPolicy.clients | default (list (dict "podSelector" dict))) | nindent 8 }}
     - ports: [{port: ops}]
       {{- with .Values.networkPolicy.monitoring }}

@@ -1,0 +1,92 @@
+"""Writes one scheduled backup: a file or, in a sharded cluster, a directory with a file for each cell."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import AsyncGenerator, Awaitable, Iterable
+from contextlib import AsyncExitStack, aclosing
+from datetime import datetime
+from pathlib import Path
+from typing import IO, TypeVar
+
+from kvraft.backup import cell_set
+from kvraft.backup.errors import BackupError
+from kvraft.backup.frames import FrameWriter
+from kvraft.backup.parts import Backup
+from kvraft.backup.shelf import Shelf, create
+from kvraft.machine.cells import directory
+from kvraft.node.cells import holds
+from kvraft.node.cells.cells import Cells
+
+HOLD_MS = 10_000
+"""The hold expires after this time if the node dies. It normally ends within milliseconds."""
+
+T = TypeVar("T")
+Parts = AsyncGenerator[bytes, None]
+"""Encoded `BackupResponse` messages."""
+
+
+async def save(shelf: Shelf, time: datetime, key: bytes | None, parts: Parts) -> tuple[Path, Backup]:
+    """Backs up an unsharded cluster. Raises BackupError, OSError, RequestError, StorageError."""
+    path, file = await asyncio.to_thread(shelf.begin, time)
+    try:
+        async with aclosing(parts):
+            await _write(file, key, await anext(parts), parts)
+        return path, await asyncio.to_thread(shelf.keep, path, file, key)
+    except BaseException:
+        shelf.discard(path, file)
+        raise
+
+
+async def save_cells(
+    shelf: Shelf, time: datetime, key: bytes | None, parts: Parts, cells: Cells
+) -> tuple[Path, dict[int, Backup]]:
+    """Backs up all cells from a node of cell 0, whose own `parts` have not begun. Raises like `save`."""
+    path, unfinished = await asyncio.to_thread(shelf.begin_cells, time)
+    hold_id, streams = 1 + secrets.randbelow(2**63), dict[int, Parts]()
+    try:
+        async with AsyncExitStack() as stack:
+            shard_map = await holds.hold(cells, hold_id, HOLD_MS)
+            try:
+                for cell in directory.live_cells(shard_map):
+                    stream = cells.links.backup(cell.cell_id) if cell.cell_id else parts
+                    streams[cell.cell_id] = await stack.enter_async_context(aclosing(stream))
+                firsts = await _all(map(anext, streams.values()))  # each opens its read snapshot
+            finally:
+                was_held = await holds.release(cells, shard_map, hold_id)
+            if not was_held:
+                raise BackupError(f"not every cell began its backup within {HOLD_MS // 1_000} s")
+
+            async def save_cell(cell_id: int, first: bytes) -> None:
+                with await asyncio.to_thread(create, unfinished / cell_set.file_name(cell_id)) as file:
+                    await _write(file, key, first, streams[cell_id])
+
+            await _all(map(save_cell, streams, firsts))
+        return path, await asyncio.to_thread(shelf.keep_cells, path, hold_id, list(streams), key)
+    except BaseException:
+        shelf.discard_cells(path)
+        raise
+
+
+async def _write(file: IO[bytes], key: bytes | None, first: bytes, rest: Parts) -> None:
+    writer = FrameWriter(key)
+
+    def write(part: bytes) -> None:
+        file.write(writer.frame(part))
+
+    await asyncio.to_thread(file.write, writer.head)
+    await asyncio.to_thread(write, first)
+    async for part in rest:
+        await asyncio.to_thread(write, part)
+
+
+async def _all(calls: Iterable[Awaitable[T]]) -> list[T]:
+    """Runs calls concurrently. The first failure cancels the others and is raised."""
+    tasks = [asyncio.ensure_future(call) for call in calls]
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
