@@ -10,6 +10,7 @@
     09 07 <shard 2>             the last move of a shard that this cell took part in
     09 08                       the number above which new queues start, from the shards that arrived
     09 09                       the latest deletion that requires a rewrite of the files (`residue`)
+    09 0a                       an `ErasureNotice`
 
 A shard's own rows lie in the spaces 04, 05, 06 and 03 04, in one range for each space and generation.
 """
@@ -33,8 +34,8 @@ ABSENT, OWNED, LEAVING, FROZEN, INCOMING, CLEANING = range(6)
 SERVED = (OWNED, LEAVING)
 COMPLETE = (OWNED, LEAVING, FROZEN)
 
-CELL, TABLE, MOVES, MAP, CHANNELS, HOLD, HOME_INBOX, LAST_MOVE, SEQUENCE_FLOOR, RESIDUE = (
-    bytes((9, number)) for number in range(10)
+CELL, TABLE, MOVES, MAP, CHANNELS, HOLD, HOME_INBOX, LAST_MOVE, SEQUENCE_FLOOR, RESIDUE, ERASURE_NOTICE = (
+    bytes((9, number)) for number in range(11)
 )
 ANSWERS, SENT = b"\x03\x04", b"\x05"
 """Followed by a generation of 4 bytes and a slot."""

@@ -51,13 +51,15 @@ class EraseUserResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., existed: _Optional[bool] = ..., erasure_id: _Optional[int] = ..., removed_rows: _Optional[int] = ...) -> None: ...
 
 class GetErasureRequest(_message.Message):
-    __slots__ = ("erasure_id",)
+    __slots__ = ("erasure_id", "remote_erase_time")
     ERASURE_ID_FIELD_NUMBER: _ClassVar[int]
+    REMOTE_ERASE_TIME_FIELD_NUMBER: _ClassVar[int]
     erasure_id: int
-    def __init__(self, erasure_id: _Optional[int] = ...) -> None: ...
+    remote_erase_time: _timestamp_pb2.Timestamp
+    def __init__(self, erasure_id: _Optional[int] = ..., remote_erase_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class GetErasureResponse(_message.Message):
-    __slots__ = ("header", "applied", "log_clean", "state_clean", "clean_time", "backups_until", "media_pending")
+    __slots__ = ("header", "applied", "log_clean", "state_clean", "clean_time", "backups_until", "media_pending", "erase_time", "rewrite_id")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     LOG_CLEAN_FIELD_NUMBER: _ClassVar[int]
@@ -65,6 +67,8 @@ class GetErasureResponse(_message.Message):
     CLEAN_TIME_FIELD_NUMBER: _ClassVar[int]
     BACKUPS_UNTIL_FIELD_NUMBER: _ClassVar[int]
     MEDIA_PENDING_FIELD_NUMBER: _ClassVar[int]
+    ERASE_TIME_FIELD_NUMBER: _ClassVar[int]
+    REWRITE_ID_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     applied: bool
     log_clean: bool
@@ -72,7 +76,9 @@ class GetErasureResponse(_message.Message):
     clean_time: _timestamp_pb2.Timestamp
     backups_until: _timestamp_pb2.Timestamp
     media_pending: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., applied: _Optional[bool] = ..., log_clean: _Optional[bool] = ..., state_clean: _Optional[bool] = ..., clean_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., backups_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., media_pending: _Optional[bool] = ...) -> None: ...
+    erase_time: _timestamp_pb2.Timestamp
+    rewrite_id: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., applied: _Optional[bool] = ..., log_clean: _Optional[bool] = ..., state_clean: _Optional[bool] = ..., clean_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., backups_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., media_pending: _Optional[bool] = ..., erase_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., rewrite_id: _Optional[int] = ...) -> None: ...
 
 class CheckStateRequest(_message.Message):
     __slots__ = ("max_findings",)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from collections.abc import Callable
 
 import pytest
@@ -12,9 +14,10 @@ from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
 from kvraft.machine.cells import directory
-from kvraft.machine.users import queues
+from kvraft.machine.users import history_rows, queues, retention
 from kvraft.node.cells import host, mover
 from kvraft.v1 import contact_pb2
+from tests.sim.cells.at_rest import check_state
 from tests.sim.cells.clients import Clients
 from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail
@@ -43,6 +46,15 @@ def test_the_invariants_hold(seed: int) -> None:
         raise result.failure
     assert result.events["shard moved"]
     assert result.events["outbox entry"]
+
+
+def test_the_command_runs_a_seed() -> None:
+    """Unlike the tests, it uses the compiled modules if they were built."""
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.sim.cells", "1..1"], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "shard moved" in done.stdout
 
 
 def test_a_seed_repeats_exactly() -> None:
@@ -77,6 +89,27 @@ def test_a_block_hides_a_read_receipt_from_another_cell(blocker: str | None) -> 
     result = run(1, story=story)
     assert result.failure is None
     assert result.events["shard moved"] == 1
+
+
+def test_a_view_of_a_remote_group_is_deleted_with_the_history() -> None:
+    async def story(world: World, mail: Mail) -> None:
+        clients, home = Clients(world, mail), world.cells[0]
+        await clients.set_up()
+        await Operator(world).add_cells()
+        move = {"first_shard": shard_of(TEAM), "shard_count": 1, "destination": 1}
+        await host.apply(home.leader.cells, 0, CellCommand(change_map={"begin": move}))
+        await until(lambda: not directory.read(home.state).moves)
+        message = {"message_id": "m1", "sender_id": USERS[0], "group_id": TEAM, "content_type": 1}
+        await clients.write([Command(user_data={"send_message": {"message": message, "keep_history": True}})])
+        view = history_rows.group_view(USERS[1], TEAM).thread()
+        await asyncio.sleep(3 * retention.VIEW_CHECK_MS / 1_000)
+        assert home.state.get(view) is not None
+        await clients.write([Command(user_data={"delete_group": {"group_id": TEAM}})])
+        await asyncio.sleep(2 * retention.VIEW_CHECK_MS / 1_000)
+        assert home.state.get(view) is None
+        check_state(home)
+
+    assert run(1, story=story).failure is None
 
 
 def test_a_former_leader_commits_a_move_while_the_next_reads_the_map(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import time
-from contextlib import nullcontext
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 import click
 
-from kvctl.cells import CELL_ID, connect_cell, find_cell, known_map, refuse, selected
+from kvctl.cell_erasure import CellErasure
+from kvctl.cells import CELL_ID, known_map, refuse, selected
 from kvctl.connection import connect
 from kvctl.endpoints import answered, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
@@ -35,10 +37,6 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
     "BACKUPS UNTIL": answered(lambda each: each.backups_until or "-"),
     "MEDIA": answered(lambda each: "not yet" if each.media_pending else "clean"),
 }
-_OTHER_CELLS = (
-    "this covers only the user's cell: cells that held the user's shard or groups rewrite their own "
-    "files after erasure_delay_ms"
-)
 _NOTE = click.option(
     "--note", default="", metavar="TEXT", help="Note for the audit log, such as the requester and the reason."
 )
@@ -95,7 +93,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
     minutes); a node that is down does so after it restarts. With --wait, list all nodes in --endpoints. You
     must delete your own backups separately.
 
-    On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of that cell.
+    On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of all cells.
 
     \b
     kvctl user erase alice --note "request 18"
@@ -114,7 +112,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
         else:
             show(settings, erased, "there is no such user; nothing was changed")
         if wait and erased.erasure_id:
-            _wait(client, erased.erasure_id, settings)
+            _wait(partial(client.admin.erasure, erased.erasure_id), settings)
 
 
 def _erase_in_cell(settings: Settings, client: SyncClient, user_id: str, note: str, *, wait: bool) -> None:
@@ -139,9 +137,8 @@ def _erase_in_cell(settings: Settings, client: SyncClient, user_id: str, note: s
             reason="NOT_CLEAN",
             applied="unknown",
         )
-    with connect_cell(settings, find_cell(before, cell_id)) as own:
-        _wait(own, erased.erasure_id, settings)
-    print_note(_OTHER_CELLS)
+    with CellErasure(settings, before, cell_id, erased.erasure_id) as cells:
+        _wait(cells.progress, settings)
 
 
 def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
@@ -177,10 +174,12 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None) -> None
         if shard_map.is_sharded and cell_id is None:
             raise click.UsageError("the cluster is sharded, and erasure IDs are per cell: pass --cell")
         (cell,) = selected(shard_map, cell_id)
-        with nullcontext(client) if cell is None else connect_cell(settings, cell) as own:
-            answers = own.admin.erasure(erasure_id)
-    notes = [] if cell is None else [_OTHER_CELLS]
-    show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), notes=notes, without=("header",))
+        if cell is None:
+            answers = client.admin.erasure(erasure_id)
+        else:
+            with CellErasure(settings, shard_map, cell.cell_id, erasure_id) as cells:
+                answers = cells.progress()
+    show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), without=("header",))
     if not all(map(_is_clean, answers.values())):
         raise Failure(
             "the erasure is not complete on every node", exit_code=ExitCode.NOT_FOUND, reason="NOT_CLEAN"
@@ -200,11 +199,11 @@ def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) 
     return count
 
 
-def _wait(client: SyncClient, erasure_id: int, settings: Settings) -> None:
+def _wait(progress: Callable[[], dict[str, Erasure | KvraftError]], settings: Settings) -> None:
     """Until all nodes are clean; says to stderr when that of one has changed."""
     said = ""
     while True:
-        answers = client.admin.erasure(erasure_id)
+        answers = progress()
         clean = sum(map(_is_clean, answers.values()))
         waiting = ", ".join(endpoint for endpoint, answer in answers.items() if not _is_clean(answer))
         text = f"{clean} of {len(answers)} nodes are clean"

@@ -15,6 +15,7 @@ class SyncAdmin(Blocking[Admin]):
     export_user = blocking_stream(Admin.export_user)
     erase_user = blocking(Admin.erase_user)
     erasure = blocking(Admin.erasure)
+    remote_erasure = blocking(Admin.remote_erasure)
     check = blocking_stream(Admin.check)
     audit = blocking(Admin.audit)
     all_audit_entries = blocking_stream(Admin.all_audit_entries)

@@ -64,6 +64,10 @@ class Erasure:
     such backup."""
     media_pending: bool = False
     """Whether the media store may still hold files that this erasure or an earlier write deleted."""
+    erase_time: datetime | None = None
+    """When the user was erased; None if the audit log no longer has it."""
+    rewrite_id: int = 0
+    """From `Admin.remote_erasure`: the revision that the cell's files must be rewritten through."""
 
     @property
     def is_clean(self) -> bool:
@@ -81,6 +85,8 @@ class Erasure:
             response.clean_time.ToDatetime(UTC) if is_clean else None,
             response.backups_until.ToDatetime(UTC) if response.HasField("backups_until") else None,
             response.media_pending,
+            response.erase_time.ToDatetime(UTC) if response.HasField("erase_time") else None,
+            response.rewrite_id,
         )
 
 
@@ -273,9 +279,20 @@ class Admin:
     async def erasure(self, erasure_id: int) -> dict[str, Erasure | KvraftError]:
         """Returns the erasure's progress, or an error, for each endpoint. The erasure is complete when
         `is_clean` is true on every node of the cluster. On a sharded cluster, the endpoints must be the nodes
-        of the cell that erased the user (`ShardMap.cell_of`)."""
-        request = admin_pb2.GetErasureRequest(erasure_id=erasure_id)
+        of the cell that erased the user (`ShardMap.cell_of`); see also `remote_erasure`."""
+        return await self._ask_each(admin_pb2.GetErasureRequest(erasure_id=erasure_id))
 
+    async def remote_erasure(
+        self, erase_time: datetime, *, rewrite_id: int = 0
+    ) -> dict[str, Erasure | KvraftError]:
+        """Like `erasure`, for the nodes of any cell of a sharded cluster. Every cell rewrites its files after
+        an erasure. Once `applied` is true in all cells, pass each its highest `rewrite_id`, so that later
+        erasures do not delay the result."""
+        request = admin_pb2.GetErasureRequest(erasure_id=rewrite_id)
+        request.remote_erase_time.FromDatetime(erase_time)
+        return await self._ask_each(request)
+
+    async def _ask_each(self, request: admin_pb2.GetErasureRequest) -> dict[str, Erasure | KvraftError]:
         async def ask(endpoint: str) -> Erasure | KvraftError:
             try:
                 return Erasure.of(await self._failover.call_at(endpoint, _ERASURE, request))

@@ -50,7 +50,7 @@ class MoveRow(_message.Message):
     def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., phase: _Optional[_Union[_cell_pb2.MovePhase, str]] = ..., phase_ms: _Optional[int] = ..., chunks: _Optional[int] = ..., rows: _Optional[int] = ..., digest: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., sweep_key: _Optional[bytes] = ...) -> None: ...
 
 class CellCommand(_message.Message):
-    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold")
+    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice")
     JOIN_FIELD_NUMBER: _ClassVar[int]
     CHANGE_MAP_FIELD_NUMBER: _ClassVar[int]
     COPY_MAP_FIELD_NUMBER: _ClassVar[int]
@@ -61,6 +61,7 @@ class CellCommand(_message.Message):
     CONFIRM_FIELD_NUMBER: _ClassVar[int]
     END_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     HOLD_FIELD_NUMBER: _ClassVar[int]
+    COPY_ERASURE_NOTICE_FIELD_NUMBER: _ClassVar[int]
     join: CellRow
     change_map: MapCommand
     copy_map: _cell_pb2.ShardMap
@@ -71,7 +72,16 @@ class CellCommand(_message.Message):
     confirm: OutboxEntry
     end_sessions: EndSessionsCommand
     hold: HoldCommand
-    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ...) -> None: ...
+    copy_erasure_notice: ErasureNotice
+    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ..., copy_erasure_notice: _Optional[_Union[ErasureNotice, _Mapping]] = ...) -> None: ...
+
+class ErasureNotice(_message.Message):
+    __slots__ = ("revision", "erase_ms")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    ERASE_MS_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    erase_ms: int
+    def __init__(self, revision: _Optional[int] = ..., erase_ms: _Optional[int] = ...) -> None: ...
 
 class RowsCommand(_message.Message):
     __slots__ = ("rows",)
@@ -177,7 +187,7 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "erasure", "log_floor_request", "log_floor")
     class MediaShare(_message.Message):
         __slots__ = ("file", "object_name", "message", "row")
         FILE_FIELD_NUMBER: _ClassVar[int]
@@ -206,6 +216,13 @@ class Effect(_message.Message):
         log_number: int
         log_floor_revision: int
         def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ...) -> None: ...
+    class LogFloor(_message.Message):
+        __slots__ = ("group_id", "revision")
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        REVISION_FIELD_NUMBER: _ClassVar[int]
+        group_id: str
+        revision: int
+        def __init__(self, group_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
     class Marker(_message.Message):
         __slots__ = ("after_revision", "notifies", "blocked_ids")
         AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -252,6 +269,9 @@ class Effect(_message.Message):
     MEDIA_WITHDRAWAL_FIELD_NUMBER: _ClassVar[int]
     MEDIA_UNLINK_FIELD_NUMBER: _ClassVar[int]
     MEDIA_READER_FIELD_NUMBER: _ClassVar[int]
+    ERASURE_FIELD_NUMBER: _ClassVar[int]
+    LOG_FLOOR_REQUEST_FIELD_NUMBER: _ClassVar[int]
+    LOG_FLOOR_FIELD_NUMBER: _ClassVar[int]
     owner_ids: _containers.RepeatedScalarFieldContainer[str]
     revision: int
     clock_ms: int
@@ -270,4 +290,7 @@ class Effect(_message.Message):
     media_withdrawal: Effect.MediaShare
     media_unlink: bytes
     media_reader: bool
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ...) -> None: ...
+    erasure: bool
+    log_floor_request: str
+    log_floor: Effect.LogFloor
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ...) -> None: ...

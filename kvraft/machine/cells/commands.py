@@ -7,9 +7,9 @@ from collections.abc import Generator
 from itertools import islice
 
 from kvraft.api.reasons import Reason
-from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand
+from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand, OutboxEntry
 from kvraft.machine import keys, shards
-from kvraft.machine.cells import copies, directory, inbox, moves, routing
+from kvraft.machine.cells import copies, directory, inbox, moves, residue, routing
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
 from kvraft.machine.users import outbox, sessions
@@ -38,7 +38,7 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
         case "confirm":
             entry = command.confirm
             if not (failed := routing.refusal(table, entry.source, False)):
-                outbox.confirm(space, entry.source, entry.destination, entry.seq)
+                _confirm(space, entry)
         case "change_map":
             if command.change_map.HasField("begin") and _hold_id(space):
                 return directory.refused(HELD)
@@ -49,6 +49,8 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
             copies.copy_map(space, command.copy_map)
         case "copy_auth":
             copies.copy_auth(space, command.copy_auth)
+        case "copy_erasure_notice":
+            residue.copy_notice(space, command.copy_erasure_notice)
         case "merge_revocations":
             copies.merge_revocations(space, command.merge_revocations)
         case "end_sessions":
@@ -58,6 +60,11 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
         case _:
             raise UnknownCommandError(f"unknown cell command kind {kind}")
     return failed or DoneResult()
+
+
+def _confirm(space: UserSpace, entry: OutboxEntry) -> None:
+    if posted_ms := outbox.confirm(space, entry.source, entry.destination, entry.seq):
+        residue.note_if_overtaken(space, posted_ms)
 
 
 def _join(space: UserSpace, row: CellRow) -> Failed | None:

@@ -27,6 +27,7 @@ from kvraft.machine.users import (
     media_shares,
     membership_events,
     read_receipts,
+    retention,
 )
 from kvraft.machine.users.history_rows import Thread
 from kvraft.machine.users.open_queue import OpenQueue
@@ -66,6 +67,7 @@ def deliver(space: UserSpace, entry: OutboxEntry) -> Iterator[int]:
     )
     space.advance_to(effect.revision + 1)
     space.put(key, entry.seq.to_bytes(8), previous)
+    residue.note_if_overtaken(space, effect.clock_ms)
     yield from HANDLERS[effect.WhichOneof("effect") or ""](space, effect) or ()
 
 
@@ -116,7 +118,6 @@ def _left(space: UserSpace, effect: Effect) -> None:
 
 def _erased(space: UserSpace, effect: Effect) -> Iterator[int]:
     member = effect.erased
-    residue.note(space)
     return membership_events.remove_erased(space, member.user_id, effect.owner_ids[0], member.join_revision)
 
 
@@ -139,6 +140,9 @@ HANDLERS: dict[str, Callable[[UserSpace, Effect], Iterator[int] | None]] = {
     "media_reader": lambda space, effect: media_shares.add_reader(
         space, effect.owner_ids[0], effect.revision
     ),
+    "erasure": lambda space, effect: residue.announce(space, effect.clock_ms),
+    "log_floor_request": retention.report_floor,
+    "log_floor": retention.receive_floor,
     "sessions": _record_sessions,
     "revocations": lambda space, effect: copies.merge_revocations(space, effect.revocations),
 }

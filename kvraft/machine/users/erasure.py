@@ -13,6 +13,7 @@ from __future__ import annotations
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
+from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import work
 from kvraft.machine.results import Failed
 from kvraft.machine.users import (
@@ -22,6 +23,7 @@ from kvraft.machine.users import (
     keys,
     media,
     membership_events,
+    outbox,
     push_tokens,
     queues,
     retention,
@@ -72,6 +74,8 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in found[0].devices}
     revocations.record(space, user_id, {"": found[0].revoke_time_ms, **revoked_ms})
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
+    if space.shards is not None:
+        outbox.post(space, user_id, outbox.TO_HOME, Effect(erasure=True))
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None
     return admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)

@@ -165,23 +165,27 @@ def _release_body(space: UserSpace, key: bytes) -> int:
     return len(body)
 
 
-def confirm(space: UserSpace, source: int, destination: int, through: int) -> None:
-    """Deletes entries that the destination has applied."""
+def confirm(space: UserSpace, source: int, destination: int, through: int) -> int:
+    """Deletes entries that the destination has applied. Returns when the first was posted, or 0."""
     key = _key(source, destination)
     last, confirmed, size_bytes = find(space.state, source, destination)
     through = min(through, last, confirmed + _CONFIRMED_AT_ONCE_MAX)
     if through <= confirmed:
-        return
+        return 0
+    posted_ms = 0
     for seq in range(confirmed + 1, through + 1):
         row = space.get(key + seq.to_bytes(8))
         assert row is not None, f"entry {seq} of channel {source} to {destination} is missing"
         space.delete(key + seq.to_bytes(8), row)
         size_bytes -= len(row)
-        if body_id := Effect.FromString(row).body_id:
-            size_bytes -= _release_body(space, _body_key(source, body_id))
+        effect = Effect.FromString(row)
+        posted_ms = posted_ms or effect.clock_ms
+        if effect.body_id:
+            size_bytes -= _release_body(space, _body_key(source, effect.body_id))
     space.put(key, _CHANNEL.pack(last, through, size_bytes), space.get(key))
     if through == last:
         space.delete(_index_key(source, destination), b"")
+    return posted_ms
 
 
 def waiting(state: StateReader, destinations: range = range(shards.HOME + 1)) -> Iterator[tuple[int, int]]:
@@ -189,6 +193,12 @@ def waiting(state: StateReader, destinations: range = range(shards.HOME + 1)) ->
     start, end = (shards.CHANNELS + each.to_bytes(2) for each in (destinations.start, destinations.stop))
     for row_key, _ in shards.served(state).scan(start, end):
         yield int.from_bytes(row_key[-2:]), int.from_bytes(row_key[-4:-2])
+
+
+def oldest_ms(state: StateReader, channels_max: int) -> int | None:
+    """Returns when the oldest waiting entry was posted, looking at a bounded number of channels."""
+    firsts = (entry for each in islice(waiting(state), channels_max) for entry in entries(state, *each, 1))
+    return min((entry.effect.clock_ms for entry in firsts), default=None)
 
 
 def entries(state: StateReader, source: int, destination: int, count: int) -> Iterator[OutboxEntry]:

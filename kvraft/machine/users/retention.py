@@ -12,8 +12,9 @@ from itertools import islice
 
 from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.internal.v1 import row_pb2
+from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import shards, work
-from kvraft.machine.users import history_rows, keys, queues, timers
+from kvraft.machine.users import history_rows, keys, outbox, queues, timers
 from kvraft.machine.users.history_rows import ENTRY, GROUP, MESSAGE, SILENT, SPAN, TIMER, Place, Thread
 from kvraft.machine.users.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -94,9 +95,13 @@ def _expire(space: UserSpace, row_key: bytes) -> None:
     assert previous is not None, f"thread {row_key.hex()} has a timer and no row"
     thread = history_rows.decode_thread(previous)
     if place.name.startswith(GROUP):
-        due_ms = _trim_view(space, place, thread)
+        due_ms = _check_view(space, place, thread)
     else:
         due_ms = trim(space, place, thread, _limits_of(space, place), _ROWS_AT_ONCE)
+    _store_or_delete(space, place, thread, due_ms, previous)
+
+
+def _store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
     if due_ms:
         _store(space, place, thread, due_ms, previous)
         return
@@ -104,7 +109,7 @@ def _expire(space: UserSpace, row_key: bytes) -> None:
         space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
     for marker_key, marker in list(space.state.scan(*place.all(history_rows.MARKER))):
         space.delete(marker_key, marker)
-    space.delete(row_key, previous)
+    space.delete(place.thread(), previous)
 
 
 def _limits_of(space: UserSpace, place: Place) -> Limits:
@@ -113,13 +118,42 @@ def _limits_of(space: UserSpace, place: Place) -> Limits:
     return of_group(space.state, keys.owner_of_row(place.owner))
 
 
-def _trim_view(space: UserSpace, place: Place, view: Thread) -> int:
+def _check_view(space: UserSpace, place: Place, view: Thread) -> int:
+    """Like `_trim_view`. If the group is in another cell, it is asked for its floor instead."""
+    log = place.log()
+    if space.shards is None or space.shards[shards.of_row(log.thread()) or 0] in shards.SERVED:
+        return _trim_view(space, place, view, _floor(space, log, view.last_revision))
+    user_id, group_id = keys.owner_of_row(place.owner), keys.owner_of_row(log.owner)
+    outbox.post(space, user_id, outbox.to(group_id), Effect(log_floor_request=user_id))
+    return space.clock_ms + VIEW_CHECK_MS
+
+
+def _floor(space: UserSpace, log: Place, if_deleted: int) -> int:
+    row = space.get(log.thread())
+    return if_deleted if row is None else history_rows.decode_thread(row).floor_revision()
+
+
+def report_floor(space: UserSpace, effect: Effect) -> None:
+    """Responds to a `log_floor_request`. The response follows every earlier entry in the same channel."""
+    group_id, user_id = effect.owner_ids[0], effect.log_floor_request
+    revision = _floor(space, history_rows.group_view(user_id, group_id).log(), space.revision)
+    outbox.post(
+        space, group_id, outbox.to(user_id), Effect(log_floor={"group_id": group_id, "revision": revision})
+    )
+
+
+def receive_floor(space: UserSpace, effect: Effect) -> None:
+    """Trims a view by the response to its `log_floor_request`."""
+    place = history_rows.group_view(effect.owner_ids[0], effect.log_floor.group_id)
+    if (previous := space.get(place.thread())) is not None:
+        view = history_rows.decode_thread(previous)
+        timers.delete(space, view.due_ms, TIMER, place.thread())
+        due_ms = _trim_view(space, place, view, effect.log_floor.revision)
+        _store_or_delete(space, place, view, due_ms, previous)
+
+
+def _trim_view(space: UserSpace, place: Place, view: Thread, floor: int) -> int:
     """Deletes the spans whose entries are gone. Returns when to check again, or 0 if no span is left."""
-    log_shard = shards.of_row(place.log().thread()) or 0
-    if space.shards is not None and space.shards[log_shard] not in shards.SERVED:
-        return space.clock_ms + VIEW_CHECK_MS  # the log is in another cell, and may still have its entries
-    log = space.get(place.log().thread())
-    floor = view.last_revision if log is None else history_rows.decode_thread(log).floor_revision()
     spans = list(islice(space.state.scan(*place.between(SPAN, 0, floor)), _ROWS_AT_ONCE))
     for row_key, row in spans:
         space.delete(row_key, row)

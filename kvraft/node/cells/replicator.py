@@ -8,7 +8,7 @@ from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import keys as machine_keys
 from kvraft.machine import leases, shards
-from kvraft.machine.cells import copies, directory
+from kvraft.machine.cells import copies, directory, residue
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users import keys
@@ -34,7 +34,7 @@ class Replicator:
     def __init__(self, host: Host, cell_id: int) -> None:
         self._host = host
         self._cell_id = cell_id
-        self._version = self._auth_revision = 0
+        self._version = self._auth_revision = self._notice_revision = 0
         self._revoked_from = keys.REVOCATION_INDEX
         """The revocations before this index key have been sent."""
         self._sent: set[tuple[bytes, bytes]] = set()
@@ -52,6 +52,8 @@ class Replicator:
         if revoked:
             rows = [StateRow(key=key[-_DIGEST_BYTES:], value=row) for key, row in revoked]
             commands.append(CellCommand(merge_revocations={"rows": rows}))
+        if (notice := residue.notice(state)).revision != self._notice_revision:
+            commands.append(CellCommand(copy_erasure_notice=notice))
         if shard_map.version != self._version:
             commands.append(CellCommand(copy_map=shard_map))
         if not commands:
@@ -59,6 +61,7 @@ class Replicator:
         now_key = keys.REVOCATION_INDEX + read_memory(state)[1].to_bytes(8)
         await apply(self._host, self._cell_id, *commands)
         self._version, self._auth_revision = shard_map.version, auth_revision
+        self._notice_revision = notice.revision
         if revoked:
             self._revoked_from = min(now_key, revoked[-1][0][:-_DIGEST_BYTES])
             self._sent = {each for each in (*self._sent, *revoked) if each[0] >= self._revoked_from}

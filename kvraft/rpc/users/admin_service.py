@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from datetime import timedelta
 
+from kvraft.machine.cells import residue
 from kvraft.machine.users import audit, keys, media_rows
 from kvraft.machine.users.check import StateCheck
 from kvraft.node.serving import Serving
@@ -86,6 +87,8 @@ class AdminServicer(UserService):
     async def GetErasure(
         self, request: admin_pb2.GetErasureRequest, _context: Context
     ) -> admin_pb2.GetErasureResponse:
+        if request.HasField("remote_erase_time"):
+            return await self._remote_erasure(request)
         if not request.erasure_id:
             raise invalid("erasure_id", "must not be 0; an ID of 0 means that there was nothing to erase")
         progress = self._node.erasure(request.erasure_id)
@@ -105,11 +108,33 @@ class AdminServicer(UserService):
         )
         if progress.clean_ms is not None and not response.media_pending:
             response.clean_time.FromMilliseconds(progress.clean_ms)
-        if self._backups_kept is not None:
-            for entry in audit.erasures_after(self._node.state, request.erasure_id - 1):
-                if entry.revision == request.erasure_id:
-                    response.backups_until.FromDatetime(entry.time.ToDatetime() + self._backups_kept)
-                break
+        entry = next(audit.erasures_after(self._node.state, request.erasure_id - 1), None)
+        if entry is not None and entry.revision == request.erasure_id:
+            response.erase_time.CopyFrom(entry.time)
+            if self._backups_kept is not None:
+                response.backups_until.FromDatetime(entry.time.ToDatetime() + self._backups_kept)
+        return response
+
+    async def _remote_erasure(self, request: admin_pb2.GetErasureRequest) -> admin_pb2.GetErasureResponse:
+        """It counts as applied once no outbox entry or move of this cell can hold the user's data."""
+        node, erase_ms = self._node, request.remote_erase_time.seconds * 1_000
+        erase_ms += request.remote_erase_time.nanos // 1_000_000
+        await node.fresh()
+        if not node.cells.is_sharded:
+            raise invalid("remote_erase_time", "must not be set on an unsharded cluster")
+        state, rewrite_id = node.state, request.erasure_id
+        is_settled = bool(rewrite_id) or residue.is_settled(state, erase_ms)
+        rewrite_id = rewrite_id or residue.latest(state)[0]
+        progress = node.erasure(rewrite_id)
+        response = admin_pb2.GetErasureResponse(
+            header=self._header(),
+            applied=is_settled and progress.applied,
+            log_clean=is_settled and progress.log_clean,
+            state_clean=is_settled and progress.state_clean,
+            rewrite_id=rewrite_id,
+        )
+        if is_settled and progress.clean_ms is not None:
+            response.clean_time.FromMilliseconds(progress.clean_ms)
         return response
 
     async def CheckState(self, request: admin_pb2.CheckStateRequest, context: Context) -> None:

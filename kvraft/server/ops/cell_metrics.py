@@ -72,8 +72,8 @@ def _outbox_entries(node: Node) -> Value:
 
 
 def _outbox_age(node: Node) -> Value:
-    firsts = (entry for each in _channels(node) for entry in outbox.entries(node.state, *each, 1))
-    return max((_age_s(node, entry.effect.clock_ms) for entry in firsts), default=0)
+    posted_ms = outbox.oldest_ms(node.state, CHANNELS_COUNTED_MAX)
+    return 0 if posted_ms is None else _age_s(node, posted_ms)
 
 
 def _age_s(node: Node, time_ms: int) -> float:

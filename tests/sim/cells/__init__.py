@@ -7,7 +7,8 @@ nemesis       leader changes, outages, full disks and clock skew, and an operato
 workload      the users and their random commands
 clients       submits the commands, with retries at any node, and reads
 ownership     invariants of ownership, moves and the outbox, after every log entry
-mail          invariants of requests, queues, history and sessions
+mail          invariants of requests, queues and history
+sessions      invariants of leases, sessions and their watches
 at_rest       invariants once the faults have stopped
 simulation    one run
 mutants       known bugs that a run must detect

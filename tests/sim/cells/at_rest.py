@@ -6,7 +6,7 @@ from itertools import product
 
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine import leases, shards
-from kvraft.machine.cells import copies, directory, moves
+from kvraft.machine.cells import copies, directory, moves, residue
 from kvraft.machine.machine import Machine
 from kvraft.machine.users import (
     conversations,
@@ -47,6 +47,8 @@ def unfinished(world: World) -> str:
             return f"cell {cell.cell_id} has a scheduled message"
         if directory.read(state) != shard_map or _auth(state) != _auth(home):
             return f"cell {cell.cell_id} has an old map, old auth rows or old revocations"
+        if residue.notice(state) != residue.notice(home):
+            return f"cell {cell.cell_id} has an old erasure notice"
         if device := next((each for each in DEVICES if sessions.find(state, *each)), None):
             return f"the session of {device} outlives its lease"
     return ""
@@ -75,6 +77,8 @@ def check(world: World, mail: Mail) -> None:
         if left := [key for key in owned if key[0] == 4 and key[3:4] == outbox.KIND and len(key) > 6]:
             raise Violation(f"6: {name} has the outbox rows {left}")
         merged.rows.update(owned)
+        if residue.notice(state).erase_ms != mail.last_erase_ms:
+            raise Violation(f"8: {name} does not know of the last erasure")
         check_state(cell)
     for cell in world.cells:
         _check_replay(cell)
@@ -82,9 +86,6 @@ def check(world: World, mail: Mail) -> None:
     _check_members(merged)
     _check_history(merged, mail)
     _check_queues(world, mail)
-    for key, row in mail.watched_sessions.items():
-        if sessions.end_of_row(row) is None:
-            raise Violation(f"7: the watchers of cell 0 never learned that session {key!r} has ended")
 
 
 def check_state(cell: Cell) -> None:

@@ -13,6 +13,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import routing
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.users import queues, sessions
+from kvraft.node.cells.router import has_moved
 from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail, parts_of
 from tests.sim.cells.workload import DEVICES, STEADY, Workload
@@ -66,7 +67,10 @@ class Clients:
         self.in_flight += 1
         in_doubt = set()
         while True:
-            outcomes = _outcomes(await self._attempt(command), len(parts))
+            answer = await self._attempt(command)
+            if has_id and isinstance(answer, Answer) and has_moved(answer):
+                raise Violation(f"5: every retry of {command} would return {answer}")
+            outcomes = _outcomes(answer, len(parts))
             in_doubt.update(at for at, each in enumerate(outcomes) if each == "unknown")
             for at, (part, outcome) in enumerate(zip(parts, outcomes, strict=True)):
                 if isinstance(outcome, Answer):

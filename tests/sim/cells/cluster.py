@@ -23,6 +23,8 @@ from tests.unit.machine.plain_state import PlainState
 
 NODES = 2
 """Of each cell: enough for a follower that lags, and a deposed leader beside a new one."""
+_LOOK_S = 0.15
+"""Makes the shortest disturbance last until the checker has looked."""
 _MIDNIGHT_MS = 20_000 * DAY_MS
 
 
@@ -122,6 +124,8 @@ class Cell:
         self.term = 1
         self.skew_ms = 0
         self.down_until_s = self.full_until_s = 0.0
+        self.elected_s = self.disturbed_until_s = 0.0
+        """When the current leader began to serve, and until when a fault excuses late work."""
         self.is_removed = False
         self.nodes = [Node(self, node_id) for node_id in range(1, NODES + 1)]
         self.leader = self.nodes[0]
@@ -162,10 +166,15 @@ class Cell:
         for observer in self.world.observers:
             observer.write(key, row, previous)
 
+    def disturb(self, duration_s: float) -> None:
+        self.disturbed_until_s = max(self.disturbed_until_s, self.world.loop.time() + duration_s + _LOOK_S)
+
     def elect(self, election_s: float) -> None:
         """Makes the other node the leader."""
         self.term += 1
         self.down_until_s = max(self.down_until_s, self.world.loop.time() + election_s)
+        self.elected_s = self.down_until_s
+        self.disturb(self.down_until_s - self.world.loop.time())
         self.leader = self.nodes[self.leader.node_id % NODES]
         self.leader.isolated_until_s = 0.0
         self.leader.catch_up(len(self.log))
@@ -289,6 +298,7 @@ class Node:
         elif grows_state and world.loop.time() < cell.full_until_s:
             later(world.latency_s(), on_answer, errors.no_space())
         elif world.strikes("proposal with unknown outcome"):
+            cell.disturb(0.3)
             later(world.chance.uniform(0, 0.3), on_answer, errors.outcome_unknown("the leader changed"))
             if world.chance.random() < 0.7:
                 later(world.chance.uniform(0, 2) ** 2, cell.commit, command)

@@ -55,6 +55,8 @@ class Links:
         except TimeoutError:
             result = errors.no_leader(600) if is_read else errors.outcome_unknown("the call timed out")
         if isinstance(result, RequestError):
+            if cell_id == 0:  # leases are polled there
+                world.cells[self._cell_id].disturb(0)
             self._failing_since_s.setdefault(cell_id, world.loop.time())
             raise result
         self._failing_since_s.pop(cell_id, None)

@@ -1,4 +1,4 @@
-"""Invariants 4, 5 and 7: queues, requests and sessions, and what steady users must end up with."""
+"""Invariants 4 and 5: queues and requests, and what steady users must end up with."""
 
 from __future__ import annotations
 
@@ -7,19 +7,17 @@ from dataclasses import dataclass
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import leases
 from kvraft.machine.answers import encode_answer
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import keys, queues
 from kvraft.machine.users.queue_rows import EntryRow
-from kvraft.v1 import message_pb2, session_pb2
+from kvraft.v1 import message_pb2
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.workload import DEVICES, STEADY, TEAM, request_of
 from tests.sim.history import Violation
 
 _QUEUES = {keys.entry_key(keys.queue_key(*device), 0)[:-8]: device for device in DEVICES}
-_SESSIONS = {keys.session_key(*device): device for device in DEVICES}
 _NOT_FINAL = (Reason.SHARD_MOVED, Reason.SHARD_MOVING, Reason.TOO_MUCH_WORK)
 _FEED = ("lease_push_entries", "acknowledge_push_entries")
 
@@ -73,8 +71,8 @@ class Mail:
         self.sent: dict[str, Sent] = {}
         self.history = defaultdict(list)
         """Message IDs by user and peer or group."""
-        self.watched_sessions = {}
-        """The last change of each session row that cell 0 has recorded."""
+        self.last_erase_ms = 0
+        """Of the erasures since the cluster became sharded."""
         self._owed, self._queued = Counter(), Counter()
         """By device and message or receipt."""
         self._arrivals = defaultdict(list)
@@ -109,8 +107,6 @@ class Mail:
                 self._append(device, keys.seq_of_row(key), row)
             elif row is None:
                 self._remove(device, self._live.pop((device, keys.seq_of_row(key))))
-        elif row is None and key in _SESSIONS and not any(each.HasField("user_data") for each in self._parts):
-            self._session_expired(session_pb2.Session.FromString(previous))
 
     def _append(self, device: tuple[str, str], seq: int, row: bytes) -> None:
         last = self.last_seqs.get(device, 0)
@@ -138,17 +134,7 @@ class Mail:
             self._world.events["receipt"] += 1
             self._owe((message.message_id, *device), {message.sender_id}, None)
 
-    def _session_expired(self, session: session_pb2.Session) -> None:
-        home = self._world.cells[0]
-        lease = leases.find(home.state, session.lease_id)
-        if lease is not None and lease.expires_ms > home.leader.machine.clock_ms:
-            raise Violation(f"7: a session ended before its lease: {session}")
-        self._world.events["session expired"] += 1
-
     def end(self, answer: Answer) -> None:
-        if not self._cell.cell_id:
-            for _, changes in self._cell.leader.machine.changes:
-                self.watched_sessions.update((each[0], each[1]) for each in changes if each[0] in _SESSIONS)
         for part, each in zip(self._parts, parts_of(answer), strict=False):
             name, is_failed = _name(part), isinstance(each.result, Failed)
             if not name or (is_failed and each.result.reason in _NOT_FINAL):
@@ -188,6 +174,11 @@ class Mail:
             views = {(user_id, sender_id), (sender_id, user_id)}
         for view in views if request.keep_history else ():
             self.history[view].append(name)
+
+    def _erase_user(self, _, result) -> None:
+        machine = self._cell.leader.machine
+        if result.response.existed and machine.shards:
+            self.last_erase_ms = max(self.last_erase_ms, machine.clock_ms)
 
     def _edit_message(self, request, _) -> None:
         self.sent[request.message_id].payload = request.payload

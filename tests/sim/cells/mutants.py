@@ -10,11 +10,11 @@ from typing import NamedTuple
 import pytest
 
 from kvraft.machine import shards
-from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, routing
+from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, residue, routing
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
 from kvraft.machine.users import outbox, timers
-from kvraft.node.cells import mover, remote_rows, router
+from kvraft.node.cells import leading, mover, remote_rows, router
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch
 
@@ -182,6 +182,32 @@ MUTANTS = (
     _mutant(
         "ended leases keep their sessions", _edit(commands._end_sessions, "session is not None", "False")
     ),
+    _mutant(
+        "leases are polled too rarely",
+        lambda patch: patch.setattr(leading, "LEASES_S", 4.0),
+    ),
+    _mutant(
+        "each cell grants its own lease IDs",
+        _edit(routing.shard_of_command, "kind in _OF_EVERY_CELL", 'kind in (*_OF_EVERY_CELL, "grant_lease")'),
+        _edit(router._Write.run, "not self._has_id and ", ""),
+    ),
+    _mutant(
+        "an import is reported to watchers",
+        _edit(
+            indexes.write,
+            "space.put(row_key, row, previous)",
+            "space.put(row_key, row, previous); space.space.record(row_key, row, previous)",
+        ),
+    ),
+    _mutant(
+        "a session change stays in its cell",
+        _edit(commands.sessions._record, "outbox.is_home(space, user_id)", "True"),
+    ),
+    _mutant(
+        "a stored SHARD_MOVED is final",
+        _edit(router._Write.run, "if not has_moved(answer):", "if True:"),
+    ),
+    _mutant("an erasure is not announced", _edit(residue.announce, "copy_notice(space, ", "(space, ")),
     _mutant(
         "an older map replaces a newer one",
         _edit(copies.copy_map, "version > directory", "version != directory"),

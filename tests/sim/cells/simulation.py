@@ -21,6 +21,7 @@ from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail
 from tests.sim.cells.nemesis import Nemesis, Operator
 from tests.sim.cells.ownership import Ownership
+from tests.sim.cells.sessions import Sessions
 from tests.sim.cells.virtual_loop import VirtualLoop
 from tests.sim.history import Violation
 
@@ -82,7 +83,9 @@ def _shrink_limits(world: World, patch: pytest.MonkeyPatch, *, has_small_outbox:
 
 
 async def _story(world: World, mail: Mail) -> None:
-    clients, operator = Clients(world, mail), Operator(world)
+    clients, operator, sessions = Clients(world, mail), Operator(world), Sessions(world)
+    world.observers.append(sessions)
+    world.spawn(sessions.watch_deadlines())
     await clients.set_up()
     tasks = [world.spawn(clients.run()), world.spawn(Nemesis(world).run())]
     await asyncio.sleep(world.chance.uniform(0, 1))
@@ -98,6 +101,7 @@ async def _story(world: World, mail: Mail) -> None:
     for _ in range(REST_S_MAX):
         if not (unfinished := "a write has no response" if clients.in_flight else at_rest.unfinished(world)):
             at_rest.check(world, mail)
+            sessions.check_at_rest()
             return
         await asyncio.sleep(1)
     raise Violation(f"8: {REST_S_MAX} s after the last fault, {unfinished}")

@@ -104,10 +104,10 @@ class Workload:
     def _of_cell_0(self) -> Command:
         if self._chance.random() < 0.2:
             return self._unique({"update_role": {"role": {"name": f"role{self._count}"}}})
-        self._lease_id += 1
-        return Command(
-            grant_lease={"lease_id": self._lease_id, "ttl_ms": self._chance.choice((2_000, 5_000))}
-        )
+        self._count += 1
+        self._lease_id += self._chance.random() < 0.7  # otherwise the ID may be in use
+        ttl_ms = self._chance.choice((2_000, 5_000)) + self._count
+        return Command(grant_lease={"lease_id": self._lease_id, "ttl_ms": ttl_ms})
 
     def _device(self, devices=DEVICES) -> dict:
         user_id, device_id = self._chance.choice(devices)

@@ -375,9 +375,12 @@ func (x *EraseUserResponse) GetRemovedRows() uint32 {
 type GetErasureRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Erasure ID returned by EraseUser.
-	ErasureId     uint64 `protobuf:"varint,1,opt,name=erasure_id,json=erasureId,proto3" json:"erasure_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ErasureId uint64 `protobuf:"varint,1,opt,name=erasure_id,json=erasureId,proto3" json:"erasure_id,omitempty"`
+	// On a sharded cluster, asks any cell about an erasure that another cell made at this `erase_time`.
+	// `erasure_id` is then 0, or the `rewrite_id` of an earlier response from this cell.
+	RemoteEraseTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=remote_erase_time,json=remoteEraseTime,proto3" json:"remote_erase_time,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetErasureRequest) Reset() {
@@ -417,6 +420,13 @@ func (x *GetErasureRequest) GetErasureId() uint64 {
 	return 0
 }
 
+func (x *GetErasureRequest) GetRemoteEraseTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RemoteEraseTime
+	}
+	return nil
+}
+
 // Erasure progress on the responding node only.
 type GetErasureResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -436,7 +446,12 @@ type GetErasureResponse struct {
 	// this node knows of none. Manual backups are not tracked.
 	BackupsUntil *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=backups_until,json=backupsUntil,proto3" json:"backups_until,omitempty"`
 	// Whether the media store may still hold files that were deleted by this erasure or before it.
-	MediaPending  bool `protobuf:"varint,7,opt,name=media_pending,json=mediaPending,proto3" json:"media_pending,omitempty"`
+	MediaPending bool `protobuf:"varint,7,opt,name=media_pending,json=mediaPending,proto3" json:"media_pending,omitempty"`
+	// Time of the erasure, if the audit log still has it.
+	EraseTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=erase_time,json=eraseTime,proto3" json:"erase_time,omitempty"`
+	// With `remote_erase_time`: the revision that this cell's files must be rewritten through. Pass it as
+	// `erasure_id` once `applied` is true in every cell, so that later erasures do not delay the result.
+	RewriteId     uint64 `protobuf:"varint,9,opt,name=rewrite_id,json=rewriteId,proto3" json:"rewrite_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -518,6 +533,20 @@ func (x *GetErasureResponse) GetMediaPending() bool {
 		return x.MediaPending
 	}
 	return false
+}
+
+func (x *GetErasureResponse) GetEraseTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EraseTime
+	}
+	return nil
+}
+
+func (x *GetErasureResponse) GetRewriteId() uint64 {
+	if x != nil {
+		return x.RewriteId
+	}
+	return 0
 }
 
 // Request for CheckState.
@@ -981,10 +1010,11 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x1d\n" +
 	"\n" +
 	"erasure_id\x18\x03 \x01(\x04R\terasureId\x12!\n" +
-	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\"2\n" +
+	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\"z\n" +
 	"\x11GetErasureRequest\x12\x1d\n" +
 	"\n" +
-	"erasure_id\x18\x01 \x01(\x04R\terasureId\"\xc0\x02\n" +
+	"erasure_id\x18\x01 \x01(\x04R\terasureId\x12F\n" +
+	"\x11remote_erase_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0fremoteEraseTime\"\x9a\x03\n" +
 	"\x12GetErasureResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\bR\aapplied\x12\x1b\n" +
@@ -994,7 +1024,11 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"clean_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tcleanTime\x12?\n" +
 	"\rbackups_until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\fbackupsUntil\x12#\n" +
-	"\rmedia_pending\x18\a \x01(\bR\fmediaPending\"6\n" +
+	"\rmedia_pending\x18\a \x01(\bR\fmediaPending\x129\n" +
+	"\n" +
+	"erase_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\teraseTime\x12\x1d\n" +
+	"\n" +
+	"rewrite_id\x18\t \x01(\x04R\trewriteId\"6\n" +
 	"\x11CheckStateRequest\x12!\n" +
 	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\"\xaf\x02\n" +
 	"\x12CheckStateResponse\x121\n" +
@@ -1094,31 +1128,33 @@ var file_kvraft_v1_admin_proto_depIdxs = []int32{
 	13, // 0: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
 	14, // 1: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
 	13, // 2: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	13, // 3: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
-	15, // 4: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
-	15, // 5: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
-	13, // 6: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	12, // 7: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
-	16, // 8: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
-	13, // 9: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	11, // 10: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
-	15, // 11: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	0,  // 12: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
-	1,  // 13: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
-	3,  // 14: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
-	5,  // 15: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
-	7,  // 16: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
-	9,  // 17: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
-	2,  // 18: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
-	4,  // 19: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
-	6,  // 20: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
-	8,  // 21: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
-	10, // 22: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
-	18, // [18:23] is the sub-list for method output_type
-	13, // [13:18] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	15, // 3: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
+	13, // 4: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
+	15, // 5: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
+	15, // 6: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
+	15, // 7: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
+	13, // 8: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 9: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
+	16, // 10: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
+	13, // 11: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	11, // 12: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
+	15, // 13: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	0,  // 14: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
+	1,  // 15: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
+	3,  // 16: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
+	5,  // 17: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
+	7,  // 18: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
+	9,  // 19: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
+	2,  // 20: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
+	4,  // 21: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
+	6,  // 22: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
+	8,  // 23: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
+	10, // 24: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
+	20, // [20:25] is the sub-list for method output_type
+	15, // [15:20] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_admin_proto_init() }
