@@ -7,12 +7,13 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Any, Protocol
 
+from kvraft.api.shards import SHARDS
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, moves
 from kvraft.machine.users import outbox
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.node import Node
-from kvraft.v1 import cell_pb2, cluster_pb2
+from kvraft.v1 import cell_pb2
 
 CHANNELS_COUNTED_MAX = 1_000
 """Bounds the scan of the outbox, which blocks the node's event loop."""
@@ -28,7 +29,7 @@ class Seen(Protocol):
     def node(self) -> Node: ...
 
     @property
-    def status(self) -> cluster_pb2.StatusResponse: ...
+    def cluster_name(self) -> str: ...
 
 
 def _if_sharded(read: Callable[[Node], Value | Labelled]) -> Callable[[Seen], Value | Labelled]:
@@ -36,12 +37,13 @@ def _if_sharded(read: Callable[[Node], Value | Labelled]) -> Callable[[Seen], Va
 
 
 def _shards(node: Node) -> Value:
-    return sum(status in shards.COMPLETE for status in node.state.get(shards.TABLE) or b"")
+    table = node.state.get(shards.TABLE) or b""
+    return sum(status in shards.COMPLETE for status in table[:SHARDS])  # HOME and FEED follow
 
 
 def _map_version(seen: Seen) -> Labelled:
     version = directory.read(seen.node.state).version
-    return {(seen.status.cluster_name,): version} if version else {}
+    return {(seen.cluster_name,): version} if version else {}
 
 
 def _moves(node: Node) -> Labelled:

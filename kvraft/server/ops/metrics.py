@@ -61,6 +61,11 @@ class Seen:
     status: cluster_pb2.StatusResponse
 
     @property
+    def cluster_name(self) -> str:
+        """The configured name, which `status` does not include."""
+        return self.subject.config.cluster_name
+
+    @property
     def node(self) -> Node:
         """The node."""
         return self.subject.node
