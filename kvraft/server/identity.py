@@ -45,6 +45,7 @@ async def new_identity(config: ServerConfig, tls: NodeTls, peer_port: PeerPort) 
 def create_log(directory: DataDirectory, identity: Identity, config: ServerConfig) -> None:
     """Makes the log of a new node, which holds its identity."""
     logger.info("new data directory", path=str(directory.path), cluster_id=f"{identity.cluster_id:016x}")
+    directory.record_cell(config.cell)
     SegmentedLog.create(directory.log_directory, identity, segment_bytes=config.segment_bytes).close()
 
 

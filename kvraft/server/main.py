@@ -240,7 +240,7 @@ class _Server:
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
         self._cell_links = sharding.connect(
-            config, self._node, identity, tls, peer_port, address_book=self._address_book
+            config, self._node, identity, tls, peer_port, address_book=self._address_book, directory=directory
         )
         self._disk.start(self._node)
         self._network.start(self._node)

@@ -15,6 +15,7 @@ from kvraft.peers.port import PeerPort
 from kvraft.rpc.backups import encoded_parts
 from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.server.tls import NodeTls
+from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import DataDirectoryError
 from kvraft.storage.interfaces import Identity
 
@@ -27,12 +28,15 @@ def connect(
     port: PeerPort,
     *,
     address_book: AddressBook,
+    directory: DataDirectory,
 ) -> CellLinks:
     """Returns the node's links, to be closed. Raises DataDirectoryError if its data is another cell's."""
-    stored = shards.cell(node.state)
-    if stored is not None and stored.cell_id != config.cell:
+    # The state names its cell only after `kvctl cell add` and a flush, or after a restore.
+    row = shards.cell(node.state)
+    stored = directory.cell_id if row is None else row.cell_id
+    if stored != config.cell:
         raise DataDirectoryError(
-            f"{config.data_dir} holds the data of cell {stored.cell_id}, but `cell` is {config.cell}; "
+            f"{config.data_dir} holds the data of cell {stored}, but `cell` is {config.cell}; "
             "nothing was changed"
         )
     cells = node.cells

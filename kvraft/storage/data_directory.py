@@ -2,6 +2,7 @@
 
     LOCK      flock'ed for as long as a process uses the directory; holds its pid
     FORMAT    the version of everything in here, so that an older program refuses a newer directory
+    CELL      the cell that the node was created in, unless that is 0
     MIGRATION the log position that the nodes agreed to migrate from (`kvraft.migrations`), if they did
     REMOVED   there if the node was removed from its cluster, and is never to start again
     log/      the Raft log (`kvraft.storage.log`); the node is initialised when it has a segment
@@ -33,6 +34,7 @@ FORMAT_VERSION = 9
 MIGRATED_FORMATS = (2,)
 """The earlier formats that were released. `kvraft.migrations` converts them."""
 
+_CELL = "CELL"
 _LOCK = "LOCK"
 _FORMAT = "FORMAT"
 _FORMAT_TEMPORARY = "FORMAT.tmp"
@@ -144,6 +146,29 @@ class DataDirectory:
         """Whether a node lives here: its log has been created. Raises OSError."""
         # (`Path.glob` finds nothing in a directory that it may not read.)
         return any(_SEGMENT.fullmatch(name) for name in os.listdir(self.log_directory))
+
+    @property
+    def cell_id(self) -> int:
+        """The value of `record_cell`, or 0. Raises DataDirectoryError."""
+        file = self.path / _CELL
+        try:
+            return int(file.read_bytes())
+        except FileNotFoundError:
+            return 0
+        except (OSError, ValueError) as error:
+            raise DataDirectoryError(f"{file} does not hold a readable cell ID: {error}") from error
+
+    def record_cell(self, cell_id: int) -> None:
+        """Records the cell of a new node, before its log is created. Raises DataDirectoryError."""
+        file = self.path / _CELL
+        try:
+            if cell_id:
+                write_atomically(file, b"%d\n" % cell_id)
+            elif file.exists():  # from an interrupted first start
+                file.unlink()
+                fsync_directory(self.path)
+        except OSError as error:
+            raise DataDirectoryError(f"the data directory {self.path} cannot be used: {error}") from error
 
     @property
     def is_removed(self) -> bool:
