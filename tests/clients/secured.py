@@ -17,9 +17,9 @@ TIMEOUT_S = 8.0
 
 
 @contextmanager
-def secured_cluster() -> Iterator[LocalCluster]:
-    """Yields three nodes and a gateway. The service role may also take locks."""
-    with LocalCluster(auth=True) as cluster:
+def secured_cluster(cells: int = 1) -> Iterator[LocalCluster]:
+    """Yields three nodes for each cell, and a gateway. The service role may also take locks."""
+    with LocalCluster(cells=cells, auth=True) as cluster:
         with SyncClient(
             cluster.endpoints, tls=cluster.tls, token=cluster.admin_token, timeout_s=PATIENCE_S
         ) as client:
