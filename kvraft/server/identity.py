@@ -71,4 +71,6 @@ def open_log(directory: DataDirectory, config: ServerConfig) -> SegmentedLog:
             "change the membership",
             cluster_began_with=sorted(found.founders.members),
         )
+    if torn_bytes := log.recovered.torn_bytes:
+        logger.warning("truncated an incomplete write at the end of the log", bytes=torn_bytes)
     return log

@@ -209,10 +209,7 @@ class _Server:
         self._log = open_log(directory, config)
         identity = self._identity = self._log.identity
         self._address_book = AddressBook(identity.founders, config.initial_members)
-        recovered = self._log.recovered
-        if recovered.torn_bytes:
-            logger.warning("truncated an incomplete write at the end of the log", bytes=recovered.torn_bytes)
-        installed = recovered.installed_snapshot
+        installed = self._log.recovered.installed_snapshot
         state = open_state(
             directory.state_directory,
             FIRST_GENERATION if installed is None else installed.generation,
