@@ -11,6 +11,7 @@
     09 08                       the number above which new queues start, from the shards that arrived
     09 09                       the latest deletion that requires a rewrite of the files (`residue`)
     09 0a                       an `ErasureNotice`
+    09 0b                       the idempotency keys from before sharding (`earlier_keys`)
 
 A shard's own rows lie in the spaces 04, 05, 06 and 03 04, in one range for each space and generation.
 """
@@ -34,9 +35,10 @@ ABSENT, OWNED, LEAVING, FROZEN, INCOMING, CLEANING = range(6)
 SERVED = (OWNED, LEAVING)
 COMPLETE = (OWNED, LEAVING, FROZEN)
 
-CELL, TABLE, MOVES, MAP, CHANNELS, HOLD, HOME_INBOX, LAST_MOVE, SEQUENCE_FLOOR, RESIDUE, ERASURE_NOTICE = (
-    bytes((9, number)) for number in range(11)
+CELL, TABLE, MOVES, MAP, CHANNELS, HOLD, HOME_INBOX, LAST_MOVE, SEQUENCE_FLOOR, RESIDUE = (
+    bytes((9, number)) for number in range(10)
 )
+ERASURE_NOTICE, EARLIER_KEYS = b"\x09\x0a", b"\x09\x0b"
 ANSWERS, SENT = b"\x03\x04", b"\x05"
 """Followed by a generation of 4 bytes and a slot."""
 OWNERS, DUE = b"\x04", b"\x06"

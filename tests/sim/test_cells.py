@@ -9,17 +9,19 @@ from collections.abc import Callable
 
 import pytest
 
+from kvraft.api.errors import RequestError
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
-from kvraft.machine.cells import directory
+from kvraft.machine.cells import directory, earlier_keys
+from kvraft.machine.results import Answer
 from kvraft.machine.users import history_rows, queues, retention
 from kvraft.node.cells import host, mover
 from kvraft.v1 import contact_pb2
 from tests.sim.cells.at_rest import check_state
 from tests.sim.cells.clients import Clients
-from tests.sim.cells.cluster import World
+from tests.sim.cells.cluster import Node, World
 from tests.sim.cells.mail import Mail
 from tests.sim.cells.mutants import MUTANTS, Mutant
 from tests.sim.cells.nemesis import Operator
@@ -89,6 +91,37 @@ def test_a_block_hides_a_read_receipt_from_another_cell(blocker: str | None) -> 
     result = run(1, story=story)
     assert result.failure is None
     assert result.events["shard moved"] == 1
+
+
+async def keys_across_sharding(world: World, mail: Mail) -> None:
+    """A keyed request is retried after sharding, and a new one is made while cell 0 is down."""
+    clients, home, other = Clients(world, mail), world.cells[0], world.cells[1]
+    await clients.set_up()
+
+    async def take(node: Node, key: bytes) -> Answer | RequestError:
+        done = world.loop.create_future()
+        request = {"user_id": USERS[0], "request_id": {"sequence": key[0]}}
+        command = Command(user_data={"take_prekeys": request}, idempotency_key=key * 16)
+        node.write(command.SerializeToString(), done.set_result)
+        return await done
+
+    first = await take(home.leader, b"a")
+    await Operator(world).add_cells()
+    move = {"first_shard": shard_of(USERS[0]), "shard_count": 1, "destination": 1}
+    await host.apply(home.leader.cells, 0, CellCommand(change_map={"begin": move}))
+    await asyncio.sleep(2)
+    assert (await take(other.leader, b"a")).result.response == first.result.response
+    home.elect(60)
+    assert isinstance(await take(other.leader, b"b"), Answer)
+
+
+def test_only_idempotency_keys_from_before_sharding_need_cell_0() -> None:
+    assert run(1, story=keys_across_sharding).failure is None
+
+
+def test_a_key_that_the_filter_omits_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(earlier_keys, "add", lambda *_: None)
+    assert "applied again" in str(run(1, story=keys_across_sharding).failure)
 
 
 def test_a_view_of_a_remote_group_is_deleted_with_the_history() -> None:

@@ -50,7 +50,7 @@ class MoveRow(_message.Message):
     def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., phase: _Optional[_Union[_cell_pb2.MovePhase, str]] = ..., phase_ms: _Optional[int] = ..., chunks: _Optional[int] = ..., rows: _Optional[int] = ..., digest: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., sweep_key: _Optional[bytes] = ...) -> None: ...
 
 class CellCommand(_message.Message):
-    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice")
+    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice", "earlier_keys")
     JOIN_FIELD_NUMBER: _ClassVar[int]
     CHANGE_MAP_FIELD_NUMBER: _ClassVar[int]
     COPY_MAP_FIELD_NUMBER: _ClassVar[int]
@@ -62,6 +62,7 @@ class CellCommand(_message.Message):
     END_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     HOLD_FIELD_NUMBER: _ClassVar[int]
     COPY_ERASURE_NOTICE_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_KEYS_FIELD_NUMBER: _ClassVar[int]
     join: CellRow
     change_map: MapCommand
     copy_map: _cell_pb2.ShardMap
@@ -73,7 +74,8 @@ class CellCommand(_message.Message):
     end_sessions: EndSessionsCommand
     hold: HoldCommand
     copy_erasure_notice: ErasureNotice
-    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ..., copy_erasure_notice: _Optional[_Union[ErasureNotice, _Mapping]] = ...) -> None: ...
+    earlier_keys: bytes
+    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ..., copy_erasure_notice: _Optional[_Union[ErasureNotice, _Mapping]] = ..., earlier_keys: _Optional[bytes] = ...) -> None: ...
 
 class ErasureNotice(_message.Message):
     __slots__ = ("revision", "erase_ms")

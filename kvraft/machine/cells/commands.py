@@ -9,12 +9,13 @@ from itertools import islice
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand, OutboxEntry
 from kvraft.machine import keys, shards
-from kvraft.machine.cells import copies, directory, inbox, moves, residue, routing
+from kvraft.machine.cells import copies, directory, earlier_keys, inbox, moves, residue, routing
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
-from kvraft.machine.users import outbox, sessions
+from kvraft.machine.users import audit, outbox, sessions
 from kvraft.machine.users.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1.admin_pb2 import AuditEntry
 
 SESSIONS_AT_ONCE_MAX = 1_000
 HELD = "a backup is in progress"
@@ -51,6 +52,8 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
             copies.copy_auth(space, command.copy_auth)
         case "copy_erasure_notice":
             residue.copy_notice(space, command.copy_erasure_notice)
+        case "earlier_keys":
+            earlier_keys.store(space, command.earlier_keys)
         case "merge_revocations":
             copies.merge_revocations(space, command.merge_revocations)
         case "end_sessions":
@@ -86,6 +89,8 @@ def _join(space: UserSpace, row: CellRow) -> Failed | None:
     space.put(shards.CELL, stored.SerializeToString(deterministic=True), None)
     statuses = [shards.ABSENT if row.cell_id else shards.OWNED] * shards.FEED
     space.put(shards.TABLE, bytes((*statuses, shards.OWNED)), None)
+    # This also makes every cell appear in an audit export, which a restore checks.
+    audit.record(space, AuditEntry.ACTION_OPERATE, subject=f"cell {row.cell_id} joined")
     return None
 
 

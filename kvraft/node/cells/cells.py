@@ -222,7 +222,6 @@ class Cells:
     async def propose(self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
         if cell_id == self.cell_id:
             return await self.endpoint.propose(command, grows_state=grows_state, work=work)
-        self.proxied["write"] += 1
         return await self.links.propose(cell_id, command, grows_state=grows_state)
 
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:

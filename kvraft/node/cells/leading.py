@@ -61,6 +61,8 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
         "moving shards in": partial(_repeat, cells, partial(mover.clean_up, cells), None),
         "checking leases": partial(_repeat, cells, replicator.LeaseWatch(cells).poll, LEASES_S),
     }
+    if cells.cell_id == 0:
+        tasks["sending earlier keys"] = partial(_repeat, cells, replicator.EarlierKeys(cells).send, None)
     for cell in cells.shard_map().cells:
         cell_id = cell.cell_id
         if cell.state == CELL_STATE_REMOVED:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import suppress
 from itertools import islice
 
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import keys as machine_keys
 from kvraft.machine import leases, shards
-from kvraft.machine.cells import copies, directory, residue
+from kvraft.machine.cells import copies, directory, earlier_keys, residue
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users import keys
@@ -18,6 +21,7 @@ from kvraft.storage.interfaces import StateReader
 REVOCATIONS_MAX = 1_000
 LEASES_MAX = 5_000
 """Looked up in one poll."""
+KEYS_AT_ONCE = 500
 _DIGEST_BYTES = 16
 
 
@@ -66,6 +70,42 @@ class Replicator:
             self._revoked_from = min(now_key, revoked[-1][0][:-_DIGEST_BYTES])
             self._sent = {each for each in (*self._sent, *revoked) if each[0] >= self._revoked_from}
         return True
+
+
+class EarlierKeys:
+    """Sends the filter of `earlier_keys` to every cell, and withdraws it when it is no longer needed."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._bloom: bytes | None = None
+        self._sent: set[int] = set()
+
+    async def send(self) -> bool:
+        """Always returns False. An unreachable cell is tried again at the next call."""
+        host = self._host
+        is_needed = earlier_keys.are_remembered(host.state, read_memory(host.state)[1])
+        if self._bloom is None or bool(self._bloom) != is_needed:
+            self._bloom, self._sent = await self._build() if is_needed else b"", set()
+        for cell in directory.live_cells(host.shard_map()):
+            if cell.cell_id not in self._sent:
+                with suppress(RequestError):
+                    await apply(host, cell.cell_id, CellCommand(earlier_keys=self._bloom))
+                    self._sent.add(cell.cell_id)
+        return False
+
+    async def _build(self) -> bytes:
+        bloom = earlier_keys.empty(sum([len(page) async for page in self._pages()]))
+        async for page in self._pages():
+            for row_key in page:
+                earlier_keys.add(bloom, row_key)
+        return bytes(bloom)
+
+    async def _pages(self) -> AsyncIterator[list[bytes]]:
+        start, end = earlier_keys.ROWS
+        while page := [key for key, _ in islice(self._host.state.scan(start, end), KEYS_AT_ONCE)]:
+            yield page
+            start = page[-1] + b"\0"
+            await self._host.wait(0)
 
 
 async def update_members(host: Host, cell_id: int) -> bool:

@@ -8,17 +8,17 @@ for cell 0 are applied first, under the request ID itself.
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import plain, shards
-from kvraft.machine.cells import directory, foreign, routing
+from kvraft.machine.cells import directory, earlier_keys, foreign, routing
 from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.node.cells.host import Host
@@ -34,6 +34,8 @@ _ELSEWHERE = (Reason.SHARD_MOVED, Reason.SHARD_MOVING)
 
 class RoutingHost(Host, Protocol):
     """A node that accepts clients' writes."""
+
+    proxied: Counter[str]
 
     def random_key(self) -> bytes:
         """Returns 16 random bytes."""
@@ -120,7 +122,9 @@ class _Write:
         assert cell is not None, "only a cell routes"
         if command.client_id:
             return command.client_id < cell.since_revision
-        return read_memory(state)[1] < cell.since_ms + 2 * REMEMBERED_MS
+        return earlier_keys.are_remembered(state, read_memory(state)[1]) and earlier_keys.may_contain(
+            state, command.principal, command.idempotency_key
+        )
 
     async def _at_home(self, *, has_routed: bool) -> Answer:
         data, is_repeatable = self._data, self._has_id or has_routed
@@ -130,6 +134,7 @@ class _Write:
             data = self._command.SerializeToString()
         delay_s, is_in_doubt = _RETRY_S_MIN, False
         while True:
+            self._host.proxied["write"] += self._host.cell_id != 0
             try:
                 return await self._host.propose(0, data, grows_state=self._grows_state)
             except RequestError as error:
@@ -208,6 +213,7 @@ class _Write:
             rights_revision=command.rights_revision,
         )
         listed.list.commands.extend(parts)
+        self._host.proxied["write"] += cell_id != self._host.cell_id
         answer = await self._host.propose(
             cell_id,
             listed.SerializeToString(),

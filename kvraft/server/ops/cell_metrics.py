@@ -139,7 +139,7 @@ CELL_METRICS: tuple[Metric[Any], ...] = (
     Metric(
         COUNTER,
         "kvraft_cell_proxied_total",
-        "Requests that this node sent to another cell, by kind. A batch counts once for each cell.",
+        "Client requests that this node sent to another cell, by kind. A batch counts once for each cell.",
         _if_sharded(lambda node: {(kind,): count for kind, count in node.cells.proxied.items()}),
         ("kind",),
     ),

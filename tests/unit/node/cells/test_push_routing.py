@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Sequence
 
 import pytest
@@ -37,6 +38,7 @@ class FakeHost:
     state = None
 
     def __init__(self, outcomes: Sequence[Outcome]) -> None:
+        self.proxied = Counter()
         self._outcomes = iter(outcomes)
         self.called: list[int] = []
 
