@@ -29,8 +29,8 @@ def exported(cell_id: int | None, entry: AuditEntry) -> dict[str, Any]:
     return fields_of(entry) if cell_id is None else {"cell_id": cell_id, **fields_of(entry)}
 
 
-def write_export(file: Path, cell_id: int, entries: Iterable[AuditEntry]) -> None:
-    """Writes entries in the format of `kvctl audit export`."""
+def write_export(file: Path, entries: Iterable[tuple[int | None, AuditEntry]]) -> None:
+    """Writes entries, each with its cell, in the format of `kvctl audit export`."""
     with whole(file, is_private=True, packs=False) as out:
-        for entry in entries:
+        for cell_id, entry in entries:
             out.write(f"{to_document(to_object(exported(cell_id, entry), hexadecimal=False))}\n".encode())

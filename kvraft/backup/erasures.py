@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -91,6 +92,27 @@ def erased_after(file: Path, backup: Backup) -> set[bytes]:
             )
         found.add(user)
     return found
+
+
+def lists_in(paths: Iterable[Path], cluster_name: str) -> list[Path]:
+    """Replaces each directory with the cluster's erasure lists in it. Raises BackupError, OSError."""
+    name, found = re.compile(rf"{re.escape(cluster_name)}(\.cell[0-9]+)?-erasures\.jsonl"), []
+    for path in paths:
+        files = (
+            sorted(each for each in path.iterdir() if name.fullmatch(each.name)) if path.is_dir() else [path]
+        )
+        if not files:
+            raise BackupError(f"{path} holds no erasure list of cluster {cluster_name}")
+        found += files
+    return found
+
+
+def cells_covered(file: Path) -> set[int]:
+    """Returns the cells whose erasures are in a file that `erased_after` has accepted. Raises OSError."""
+    if named := re.search(r"\.cell([0-9]+)-erasures\.jsonl$", file.name):
+        return {int(named[1])}
+    cell_ids = (json.loads(line).get("cell_id") for _, line in text_files.read_lines(file))
+    return {each for each in cell_ids if isinstance(each, int)}
 
 
 def _line(entry: admin_pb2.AuditEntry) -> bytes:

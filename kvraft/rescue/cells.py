@@ -8,9 +8,11 @@ cluster contacts no node until `kvctl cell add` names it.
 from __future__ import annotations
 
 import hmac
+from collections.abc import Sequence
 from pathlib import Path
 
 from kvraft.backup.cell_set import CellSet
+from kvraft.backup.erasures import cells_covered
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, verify
 from kvraft.machine import shards
@@ -35,6 +37,17 @@ def find_backup(path: Path, cell_id: int, key: bytes | None) -> tuple[Path, Back
     elif cell_id:
         raise BackupError(f"the backup is of an unsharded cluster, which is cell 0, but `cell` is {cell_id}")
     return file, backup
+
+
+def check_covered(backup: Backup, erasures: Sequence[Path]) -> None:
+    """Raises BackupError unless the lists cover every cell of a backup: its users may have moved to any."""
+    if backup.cell is not None and (
+        missing := set(backup.cell.cell_ids).difference(*map(cells_covered, erasures))
+    ):
+        raise BackupError(
+            f"--erasures does not cover cell {', '.join(map(str, sorted(missing)))}. Pass the erasure lists "
+            "of all cells or a complete `kvctl audit export`, or add --accept-resurrection"
+        )
 
 
 def disconnect(state: StateTransaction, hold_id: int) -> None:

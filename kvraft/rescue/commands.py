@@ -92,14 +92,15 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
 )
 @click.option(
     "--erasures",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=click.Path(exists=True, path_type=Path),
     multiple=True,
-    help="Latest output of `kvctl audit export`. Users erased after the backup are erased again. Repeatable.",
+    help="Latest output of `kvctl audit export`, an erasure list, or the `backup_directory` with all lists. "
+    "Users erased after the backup are erased again. Repeatable.",
 )
 @click.option(
     "--accept-resurrection",
     is_flag=True,
-    help="Allow a restore without --erasures. Users erased after the backup are restored.",
+    help="Allow a restore without complete --erasures. Users erased after the backup are restored.",
 )
 @_config_flags_of_restore
 def restore(
@@ -134,4 +135,8 @@ def restore(
     config, _ = or_refuse(lambda: read_flags(file, initial_members, insecure=insecure, flags=flags))
     from kvraft.rescue import terminal
 
-    sys.exit(terminal.restore(backup, config, key_file=key_file, erasures=erasures))
+    sys.exit(
+        terminal.restore(
+            backup, config, key_file=key_file, erasures=erasures, accept_resurrection=accept_resurrection
+        )
+    )

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvraft.api.limits import NUMBER_MAX
-from kvraft.backup.erasures import erased_after
+from kvraft.backup.erasures import erased_after, lists_in
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, read_parts, verify
 from kvraft.config.settings import ServerConfig
@@ -57,12 +57,22 @@ class Restored:
     ended_tokens: int
 
 
-def restore(path: Path, config: ServerConfig, *, key: bytes | None, erasures: Sequence[Path]) -> Restored:
+def restore(
+    path: Path,
+    config: ServerConfig,
+    *,
+    key: bytes | None,
+    erasures: Sequence[Path],
+    accept_resurrection: bool = False,
+) -> Restored:
     """Makes the first node of a new cluster, in a data directory that is empty. Raises BackupError and
     DataDirectoryError, both without having changed anything, StorageError, OSError."""
     file, backup = cells.find_backup(path, config.cell, key)
     _check(backup)
+    erasures = lists_in(erasures, backup.cluster_name)
     erased = {user for each in erasures for user in erased_after(each, backup)}
+    if not accept_resurrection:
+        cells.check_covered(backup, erasures)
     with contextlib.closing(DataDirectory.open(config.data_dir)) as directory:
         if directory.is_initialised:
             raise DataDirectoryError(f"{config.data_dir} already holds a node: use an empty directory")

@@ -162,13 +162,22 @@ def recover(path: Path, words: str | None) -> int:
     return exit_codes.OK
 
 
-def restore(file: Path, config: ServerConfig, *, key_file: Path | None, erasures: Sequence[Path]) -> int:
+def restore(
+    file: Path,
+    config: ServerConfig,
+    *,
+    key_file: Path | None,
+    erasures: Sequence[Path],
+    accept_resurrection: bool = False,
+) -> int:
     """Makes the data directory of the first node of a new cluster. Returns the exit code."""
     if not config.initial_members:
         return _refused("a restore requires initial_members", exit_codes.USAGE)
     try:
         key = None if key_file is None else key_file.read_bytes()
-        restored = restoring.restore(file, config, key=key, erasures=erasures)
+        restored = restoring.restore(
+            file, config, key=key, erasures=erasures, accept_resurrection=accept_resurrection
+        )
     except BackupError as error:
         return _refused(f"{file}: {error}; nothing was changed", exit_codes.CORRUPTION)
     except DataDirectoryError as error:
@@ -188,7 +197,7 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
 {backup.cluster_name} ({backup.cluster_id:016x}) at revision {backup.revision}, \
 {backup.clock.isoformat(timespec="seconds")}. Users erased again: {restored.erased_users}.
 
-1. Start node {identity.node_id}. It serves requests immediately."""
+1. Start node {identity.node_id}.{"" if backup.cell else " It serves requests immediately."}"""
     if others:
         text += f"""
 2. Start the other members ({", ".join(others)}) with empty data directories and the same

@@ -116,7 +116,7 @@ def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(t
             # The cell that records the erasure is not the one whose file holds the user.
             await old.move(eve, 2)
             await admin.admin.erase_user(eve)
-            erasures.write_text(await kvctl(old, "audit", "export"))
+            await kvctl(old, "audit", "export", "-f", erasures)
             old_token = old[0].service_token
 
             # The old cluster keeps running, as during a drill.
@@ -210,8 +210,12 @@ def test_scheduled_backups_cover_every_cell_and_can_be_restored(tmp_path: Path) 
             await eventually(is_listed, "the erasure is listed")
         for cell_id, cluster in new.clusters.items():
             cluster.certificates, cluster.auth = old[0].certificates, old[0].auth
-            erasures = [f"--erasures={each}" for each in lists]
-            result = restore_cell(saved, cell_id, cluster, f"--encryption-key={key}", *erasures)
+            partial = restore_cell(
+                saved, cell_id, cluster, f"--encryption-key={key}", f"--erasures={lists[0]}"
+            )
+            assert "does not cover cell 1" in partial.stderr
+            assert not cluster.data_directory(1).exists()
+            result = restore_cell(saved, cell_id, cluster, f"--encryption-key={key}", f"--erasures={shelf}")
             assert f"Users erased again: {cell_id}" in result.stdout, result.output
         async with new, new.client() as restored:
             await new.add(1)

@@ -49,6 +49,9 @@ def test_an_erasure_is_complete_only_when_every_cell_has_rewritten_its_files(tmp
             await eventually(is_owner_clean, "the user's cell is clean")
             progress = "user", "erasure", erased[1], "--cell=1", "--timeout=1"
             assert "not complete" in await kvctl(cells, *progress, exit_code=1)
+            (exported := tmp_path / "audit.jsonl").write_text("older")
+            await kvctl(cells, "audit", "export", "-f", exported, "--timeout=1", exit_code=3)
+            assert exported.read_text() == "older"
             cells[2].start(1)
             await cells[2].leader()
             await kvctl(cells, "user", "erase", "frank", "--yes", "--wait")

@@ -270,6 +270,5 @@ def test_all_cells_are_restored_together() -> None:
         assert found[f"Job/{name}-restore"]["spec"]["template"]["spec"]["containers"][0]["args"][1:] == [
             "/backups/monday",
             "--config=/etc/kvraft/config/pod-1.toml",
-            "--erasures=/backups/chat.cell0-erasures.jsonl",
-            "--erasures=/backups/chat.cell1-erasures.jsonl",
+            "--erasures=/backups",
         ]

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.audit_log import entries_after, exported
+from kvctl.audit_log import entries_after, exported, write_export
 from kvctl.cells import cell_option, each_cell
 from kvctl.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each
-from kvctl.parameters import POSITIVE
+from kvctl.parameters import FILE, POSITIVE
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 
@@ -135,24 +135,31 @@ def _of_entry(value_of: Callable[[AuditEntry], object], row: _Row) -> object:
     metavar="REVISION",
     help="Export only entries after this revision (default: all).",
 )
+@click.option("-f", "--file", type=FILE, help="Write to this file, which is replaced only on success.")
 @cell_option
 @pass_settings
-def export(settings: Settings, *, since: int, cell_id: int | None) -> None:
+def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | None) -> None:
     """Print audit entries as JSON Lines, oldest first.
 
-    On a sharded cluster, the cells follow one another, and --since requires --cell.
+    On a sharded cluster, the cells follow one another, and --since requires --cell. Nothing is written
+    unless every cell was read.
 
     \b
     kvctl audit export --since 1234 >> audit.jsonl
     """
     settings.output = "json"
+    rows: list[_Row] = []
     with connect(settings) as client:
         for each, own in each_cell(settings, client, cell_id):
             if since and each != cell_id and each is not None:
                 raise click.UsageError(
                     "the cluster is sharded, and revisions are per cell: --since requires --cell"
                 )
-            _show(settings, [(each, entry) for entry in entries_after(own, since)], _COLUMNS)
+            rows += ((each, entry) for entry in entries_after(own, since))
+    if file is None:
+        _show(settings, rows, _COLUMNS)
+    else:
+        write_export(file, rows)
 
 
 @audit.command(cls=Command)

@@ -160,7 +160,7 @@ def _keep_audit_log(settings: Settings, removed: Cell, file: Path | None) -> Non
     with connect_cell(settings, removed) as client:
         entries = entries_after(client, 0)
     if file is not None:
-        write_export(file, removed.cell_id, entries)
+        write_export(file, [(removed.cell_id, entry) for entry in entries])
     elif any(entry.action == "erase-user" for entry in entries):
         refuse(
             f"the audit log of cell {removed.cell_id} records erasures, which the restore of an older backup "

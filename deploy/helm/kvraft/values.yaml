@@ -73,7 +73,7 @@ restore:
   # A file on the backup volume, or the directory of a sharded backup.
   # While set, no node runs and a Job restores it into a new volume for pod 1.
   file: ""
-  # The erasure list on the backup volume. Defaults to RELEASE-erasures.jsonl, or the lists of all cells.
+  # The erasure list on the backup volume. Defaults to RELEASE-erasures.jsonl, or with several cells to ".": all lists.
   erasures: ""
   # Restore without an erasure list: users erased after the backup reappear.
   acceptResurrection: false

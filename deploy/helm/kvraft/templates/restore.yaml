@@ -47,9 +47,7 @@ spec:
             {{- if .Values.restore.acceptResurrection }}
             - --accept-resurrection
             {{- else if and (include "kvraft.isSharded" .) (not .Values.restore.erasures) }}
-            {{- range $cell := until (int .Values.cells) }}
-            - {{ printf "--erasures=/backups/%s.cell%d-erasures.jsonl" $.Release.Name $cell | quote }}
-            {{- end }}
+            - --erasures=/backups
             {{- else }}
             - {{ .Values.restore.erasures | default (printf "%s-erasures.jsonl" .Release.Name) | printf "--erasures=/backups/%s" | quote }}
             {{- end }}
