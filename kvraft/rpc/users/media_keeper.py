@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import Any
 
@@ -57,6 +58,7 @@ class MediaKeeper:
         """For metrics: uploaded_bytes, downloaded_bytes, deleted_files, store_errors."""
         self._binding = asyncio.Lock()
         self._copy = MediaStoreRow()
+        self._prefetch_s = 0.0
 
     async def write(self, kind: str, *, grows: bool = False, **fields: Any) -> tuple[int, Any]:
         """Proposes an internal media command. Returns its revision and response. Raises RequestError."""
@@ -154,6 +156,7 @@ class MediaKeeper:
         """Deletes the objects on the garbage list until it is cancelled."""
         oldest, polls = None, 0
         while self.settings.location:
+            await self._prefetch_identity()
             first = None if self._node.refusal else next(media_rows.garbage(self._node.state), None)
             oldest, polls = first, polls + 1 if first == oldest else 0
             if first is None or not (self._node.leads or polls >= FOLLOWER_POLLS):
@@ -166,6 +169,14 @@ class MediaKeeper:
                 failure = request_error_of(error, self._node.fail, "media garbage collection")
                 _log.warning("media garbage not collected", reason=failure.reason.name)
                 await asyncio.sleep(RETRY_S)
+
+    async def _prefetch_identity(self) -> None:
+        """Reads the copy before a request needs it, when cell 0 may be down."""
+        cells, now_s = self._node.cells, time.monotonic()
+        if cells.cell_id and cells.is_sharded and not self._copy.store_id and now_s >= self._prefetch_s:
+            self._prefetch_s = now_s + RETRY_S
+            with suppress(RequestError):
+                await self._identity()
 
     async def _collect(self) -> None:
         while entries := list(islice(media_rows.garbage(self._node.state), _BATCH)):
