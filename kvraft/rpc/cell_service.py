@@ -8,15 +8,16 @@ import asyncio
 import secrets
 from contextlib import suppress
 
-from kvraft.api.addresses import AddressError, parse_address
+from kvraft.api.addresses import parse_address
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 from kvraft.internal.v1.cell_pb2 import CellCommand, MapCommand
-from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest
 from kvraft.machine import shards
 from kvraft.machine.cells import commands, copies, directory
 from kvraft.node.cells import holds, host
+from kvraft.node.cells.cells import Cells
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
@@ -92,7 +93,7 @@ class CellServicer:
     async def _join(self, cell_id: int, *, is_known: bool) -> cell_pb2.Cell:
         """Makes this cluster sharded and the other Raft group its cell, if they are not yet."""
         cells = self._node.cells
-        described = await cells.links.describe(cell_id)
+        described = await _describe_new(cells, cell_id)
         if is_known and not described.joined:
             raise _refused(f"these nodes do not hold the data of cell {cell_id}; restore it, or use a new ID")
         if described.status.feature_level != (level := self._node.feature_level):
@@ -183,6 +184,18 @@ class CellServicer:
         return cells.shard_map()
 
 
+async def _describe_new(cells: Cells, cell_id: int) -> DescribeResponse:
+    try:
+        return await cells.links.describe(cell_id)
+    except RequestError as error:
+        if error.reason is not Reason.NO_LEADER:
+            raise
+        raise RequestError.of(
+            Reason.NO_LEADER,
+            f"cell {cell_id} has no leader at these addresses, which must be those of its peer ports",
+        ) from None
+
+
 def _check_new_cell(request: cell_pb2.AddCellRequest) -> None:
     if not 1 <= request.cell_id <= CELL_ID_MAX:
         raise invalid("cell_id", f"is {request.cell_id}; 1 to {CELL_ID_MAX:,} are allowed")
@@ -190,7 +203,7 @@ def _check_new_cell(request: cell_pb2.AddCellRequest) -> None:
     for position, address in enumerate(request.peer_addresses):
         try:
             parse_address(address)
-        except AddressError as error:
+        except ValueError as error:
             raise invalid(f"peer_addresses[{position}]", str(error)) from None
 
 

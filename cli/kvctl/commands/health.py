@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -51,7 +52,7 @@ def _members(settings: Settings) -> str:
     return ",".join(each.client_address for each in members if each.client_address)
 
 
-def _serves(client: SyncClient) -> KvraftError | None:
+def _serves(client: SyncClient) -> KvraftError | str | None:
     """Returns why a linearizable read fails."""
     from kvraft.client import KvraftError
 
@@ -59,10 +60,16 @@ def _serves(client: SyncClient) -> KvraftError | None:
         client.kv.get(b"\x00")
     except KvraftError as error:
         return error
+    with suppress(KvraftError):  # keys are read in cell 0, whichever cell is asked
+        copy = client.cells.shard_map(linearizable=False)
+        statuses = client.cluster.status_of_all().values() if copy.is_sharded else ()
+        leaders = [each.header.leader_id for each in statuses if not isinstance(each, KvraftError)]
+        if leaders and not any(leaders):
+            return "this cell has no leader"
     return None
 
 
-def _object(failure: KvraftError | None, found: list[Health]) -> dict[str, Any]:
+def _object(failure: KvraftError | str | None, found: list[Health]) -> dict[str, Any]:
     return {
         "serves": failure is None,
         "healthy": failure is None and all(each.is_healthy for each in found),

@@ -201,9 +201,18 @@ def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) 
 
 def _wait(progress: Callable[[], dict[str, Erasure | KvraftError]], settings: Settings) -> None:
     """Until all nodes are clean; says to stderr when that of one has changed."""
+    from kvraft.client import PermissionDenied
+
     said = ""
     while True:
         answers = progress()
+        if denied := next((each for each in answers.values() if isinstance(each, PermissionDenied)), None):
+            raise Failure(
+                f"the user was erased, but --wait needs the permission admin:cluster: {denied}",
+                exit_code=ExitCode.NOT_FOUND,
+                reason="NOT_CLEAN",
+                applied="unknown",
+            )
         clean = sum(map(_is_clean, answers.values()))
         waiting = ", ".join(endpoint for endpoint, answer in answers.items() if not _is_clean(answer))
         text = f"{clean} of {len(answers)} nodes are clean"

@@ -1,0 +1,63 @@
+"""kvctl on a secured, sharded cluster, with few permissions or wrong input."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from kvraft.client import Grant
+from tests.cli.served import run_at
+from tests.cluster.cell_admin import kvctl
+from tests.cluster.cells import Cells
+from tests.cluster.harness import eventually, tls_flags
+
+pytestmark = pytest.mark.slow
+
+
+async def run_as(cells: Cells, grant: str, *words: str, cell_id: int = 0):
+    """Runs kvctl with a token that has one permission."""
+    name = grant.replace(":", "-")
+    async with cells.admin() as admin:
+        await admin.auth.update_role(name, [Grant.parse(grant)])
+        await admin.auth.update_principal(name, [name])
+        (file := cells.directory / name).write_text((await admin.auth.create_token(name)).token)
+    file.chmod(0o600)
+    flags = *tls_flags(cells[0].tls), f"--token-file={file}"
+    return await asyncio.to_thread(run_at, cells[cell_id].endpoints, *words, *flags)
+
+
+def test_commands_explain_a_missing_permission_or_a_wrong_address(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with Cells(tmp_path, auth=True) as cells, cells.client() as client:
+            for cell_id in (0, 1):
+                health = await run_as(cells, "read:cluster", "health", cell_id=cell_id)
+                assert (health.exit_code, health.stderr) == (0, "")
+            await client.sessions.register_device("eve", "phone")
+            erased = await run_as(cells, "admin:users:", "user", "erase", "eve", "--yes", "--wait")
+            assert "was erased, but --wait needs the permission admin:cluster" in erased.stderr
+            before = await cells.shard_map()
+            assert "is not host:port" in await kvctl(cells, "cell", "add", "2", "nonsense", exit_code=2)
+            with pytest.raises(AssertionError, match="peer ports"):
+                await kvctl(cells, "cell", "add", "2", cells[1].endpoints, "--timeout=2")
+            assert await cells.shard_map() == before
+
+    asyncio.run(story())
+
+
+@pytest.mark.nightly
+def test_health_fails_in_a_cell_without_a_quorum(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with Cells(tmp_path, cells=1) as cells:
+            cell = await cells.start(1, nodes=3)
+            await cells.add(1)
+            await cell.kill(*await cell.followers())
+
+            async def is_unavailable() -> bool:
+                result = await asyncio.to_thread(run_at, cell.endpoints, "health", "--timeout=2")
+                return result.exit_code == 3 and "this cell has no leader" in result.stderr
+
+            await eventually(is_unavailable, "kvctl health reports the missing leader")
+
+    asyncio.run(story())
