@@ -29,9 +29,9 @@ from kvraft.rpc.users.message_requests import check_batch, check_queue, check_se
 from kvraft.rpc.users.message_responses import show_sent
 from kvraft.rpc.users.queue_pages import DeadLetterPage, QueuePage
 from kvraft.rpc.users.receive_service import ReceiveService
-from kvraft.rpc.users.user_requests import fill_pipelined
+from kvraft.rpc.users.user_requests import fill_batched_send
 from kvraft.rpc.users.user_service import UserService
-from kvraft.v1 import message_pb2, user_data_pb2
+from kvraft.v1 import message_pb2
 from kvraft.wire.status import code_number
 
 _LIST_QUEUES = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ListQueues"]
@@ -75,7 +75,7 @@ class MessageServicer(UserService):
         commands = batch.list.commands
         for position, each in enumerate(request.requests):
             try:
-                fill_pipelined(commands.add().user_data, user_data_pb2.UserDataCommand(send_message=each))
+                fill_batched_send(commands.add(), each)
             except RequestError as error:  # unlike in a Pipeline batch, an invalid message fails alone
                 del commands[-1]
                 refused[position] = error

@@ -110,6 +110,18 @@ def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb
     return _OPERATIONS[type(inner)].grows
 
 
+def fill_batched_send(command: command_pb2.Command, request: message_pb2.SendMessageRequest) -> None:
+    """Like `fill_pipelined`, for a send. A plain one is not checked and copied field by field."""
+    if (encoded := message_requests.plain_command(request)) is None:
+        fill_pipelined(command.user_data, user_data_pb2.UserDataCommand(send_message=request))
+        return
+    try:
+        gate.admit_part(request)
+    except RequestError as error:
+        raise within("send_message", error) from None
+    command.MergeFromString(encoded)
+
+
 def check_command(command: user_data_pb2.UserDataCommand) -> None:
     """Raises RequestError unless it may be in the log; those that nodes make by themselves are, too."""
     kind = command.WhichOneof("command")
