@@ -291,6 +291,10 @@ bench-idle: install ## Measure gateway memory, CPU and latency with 10,000 idle 
 bench-cells: install ## Measure shard move pauses, and CPU, throughput and memory by number of cells
 	$(BIN)/python -m bench.cells
 
+.PHONY: bench-instructions
+bench-instructions: install ## Count a node's instructions per operation (needs Valgrind; BEFORE=path/to/older/kvraft)
+	$(BIN)/python -m bench.instructions $(BEFORE:%=--before=%)
+
 .PHONY: bench-flush
 bench-flush: install ## Measure put latency while the nodes flush 1,000,000 rows
 	$(BIN)/python -m bench.flush

@@ -6,6 +6,7 @@ latency         `make bench-latency`: messages from end to end, and through the 
 idle            `make bench-idle`: a gateway before which thousands of browsers wait
 cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
 cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
+instructions    `make bench-instructions`: instructions per operation, to compare versions
 history         `make bench-history`: the cost of a history page by the size of the conversation
 cells           `make bench-cells`: shard move pauses; CPU, throughput and memory by number of cells
 cpu_share       limits the CPU of each node for it

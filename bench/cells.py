@@ -3,6 +3,9 @@
 One machine cannot run many cells at full speed. This therefore measures the CPU time per send, and the
 throughput with every node limited to the same small share of a core. Sends go in equal batches directly to
 the leader of the recipient's cell. One cell is an unsharded cluster.
+
+Every cell has the same number of users and gets the same number of sends, as when a cluster grows with its
+load. Otherwise smaller cells would look faster, because a flush rewrites fewer rows.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
+import statistics
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
@@ -28,10 +32,13 @@ from kvraft.local.cells import Members, endpoints_of, join_cells, loopback_cells
 from kvraft.local.child_nodes import TemporaryDirectory, start_node
 from kvraft.v1 import message_pb2, message_pb2_grpc
 
-USERS = [f"user{number}" for number in range(2_048)]
+USERS_PER_CELL = 1_024
 BATCH = 64
 BATCHES_IN_FLIGHT = 2
 """Per cell, while throughput is measured."""
+BATCHES_PER_S = 64
+"""Sent to each cell for each second of `--seconds`, while CPU time is measured."""
+FLUSH_S = 2.5
 MOVING_USERS, MOVING_MESSAGES = 100, 2_000
 """In the shard that moves: its share of a cluster with 100,000 users."""
 PAUSE_TARGET_MS, FLAT_TARGET, SCALING_TARGET = 250, 0.10, 3.4
@@ -96,15 +103,18 @@ class Sender:
 async def senders_to(cluster: Running) -> AsyncIterator[list[Sender]]:
     """Registers the users, and yields a sender for each cell."""
     async with Client(endpoints_of(cluster.cells[0]), timeout_s=PATIENCE_S) as client:
-        await register(client, USERS)
-        shard_map = await client.cells.shard_map()
+        shard_map, users = await client.cells.shard_map(), []
+        for cell in range(len(cluster.cells)):
+            ids = (f"user{number}" for number in itertools.count())
+            owned = (each for each in ids if shard_map.cell_of(each) == cell)
+            users.append(list(itertools.islice(owned, USERS_PER_CELL)))
+            await register(client, users[cell])
     async with AsyncExitStack() as stack:
         senders = []
         for cell, members in enumerate(cluster.cells):
             leader = await leader_address(endpoints_of(members).split(","))
             channel = grpc.aio.insecure_channel(leader, options=[("grpc.enable_http_proxy", 0)])
-            users = [user for user in USERS if shard_map.cell_of(user) == cell]
-            senders.append(Sender(await stack.enter_async_context(channel), users))
+            senders.append(Sender(await stack.enter_async_context(channel), users[cell]))
         yield senders
 
 
@@ -114,14 +124,15 @@ async def _idle_cores(cluster: Running, seconds: float) -> float:
     return (cluster.cpu_s() - cpu_s) / (time.perf_counter() - began_s)
 
 
-async def _cpu_per_send_s(cluster: Running, senders: Sequence[Sender], seconds: float, idle: float) -> float:
-    """One batch is in flight at a time, so the load is the same for any number of cells."""
-    began_s, cpu_s, sends = time.perf_counter(), cluster.cpu_s(), 0
-    while time.perf_counter() - began_s < seconds:
-        for sender in senders:
+async def _cpu_per_send_s(cluster: Running, senders: Sequence[Sender], batches: int, idle: float) -> float:
+    """Loads one cell at a time, with one batch in flight. The time includes the last flush."""
+    began_s, cpu_s = time.perf_counter(), cluster.cpu_s()
+    for sender in senders:
+        for _ in range(batches):
             await sender.send()
-            sends += BATCH
-    return (cluster.cpu_s() - cpu_s - idle * (time.perf_counter() - began_s)) / sends
+    await asyncio.sleep(FLUSH_S)
+    used_s = cluster.cpu_s() - cpu_s - idle * (time.perf_counter() - began_s)
+    return used_s / (BATCH * batches * len(senders))
 
 
 async def _sends_per_s(senders: Sequence[Sender], seconds: float) -> float:
@@ -153,12 +164,12 @@ async def _measure(cluster: Running, seconds: float, share: float | None, *, cgr
     await asyncio.sleep(seconds / 4)  # the last move is cleaned up
     idle = await _idle_cores(cluster, seconds / 2)
     memory_bytes = sum(map(resident_bytes, cluster.pids))
+    batches = math.ceil(seconds * BATCHES_PER_S)
     async with senders_to(cluster) as senders:
-        await _cpu_per_send_s(cluster, senders, seconds / 2, idle)  # warm-up
-        cost_s = await _cpu_per_send_s(cluster, senders, seconds, idle)
+        await _cpu_per_send_s(cluster, senders, math.ceil(batches / 8), idle)  # warm-up
+        cost_s = await _cpu_per_send_s(cluster, senders, batches, idle)
         if share is None:
             return Row(memory_bytes, idle, cost_s)
-        await asyncio.sleep(seconds / 4)  # the state is flushed
         with cpu_share.limited(cluster.pids, share, cgroups=cgroups) as limiter:
             return Row(memory_bytes, idle, cost_s, await _sends_per_s(senders, 2 * seconds), limiter)
 
@@ -192,6 +203,16 @@ async def _pauses_s(cluster: Running, moves: int) -> list[float]:
     return sorted(pauses_s)
 
 
+def _median(rows: Sequence[Row]) -> Row:
+    return Row(
+        statistics.median_low(each.memory_bytes for each in rows),
+        statistics.median(each.idle_cores for each in rows),
+        statistics.median(each.cpu_per_send_s for each in rows),
+        statistics.median(each.sends_per_s for each in rows),
+        rows[0].limiter,
+    )
+
+
 def _verdict(*, is_met: bool) -> str:
     return "met" if is_met else "MISSED"
 
@@ -218,26 +239,30 @@ def _report(rows: dict[int, Row], share: float) -> None:
 @click.option(
     "--seconds", default=5.0, show_default=True, type=click.FloatRange(0.1), help="Per measurement."
 )
+@click.option("--rounds", default=3, show_default=True, type=click.IntRange(1), help="Medians are reported.")
 @click.option("--moves", default=100, show_default=True, type=click.IntRange(0), help="Moves of one shard.")
 @click.option(
     "--share", default=0.1, show_default=True, type=click.FloatRange(0.05, 1), help="Cores per node."
 )
 @click.option("--cgroups/--signals", default=True, help="How to limit CPU; signals if cgroups are read-only.")
 def main(
-    *, sizes: Sequence[int], nodes: int, seconds: float, moves: int, share: float, cgroups: bool
+    *, sizes: Sequence[int], nodes: int, seconds: float, rounds: int, moves: int, share: float, cgroups: bool
 ) -> None:
     """Measure move pauses, and CPU, throughput and memory by number of cells."""
     click.echo(f"{machine()}; batches of {BATCH} sends of {PAYLOAD_BYTES} bytes")
     click.echo("cells  nodes  idle RSS, MiB  per node  idle CPU, cores  CPU per send on all nodes, us")
-    rows = {}
-    for size in sizes:
+    measured: dict[int, list[Row]] = {size: [] for size in sizes}
+    for size in [*sizes] * rounds:
         with running(size, nodes) as cluster:
             limit = share if size in (1, 4) else None
-            row = rows[size] = asyncio.run(_measure(cluster, seconds, limit, cgroups=cgroups))
+            measured[size].append(asyncio.run(_measure(cluster, seconds, limit, cgroups=cgroups)))
+    rows = {size: _median(each) for size, each in measured.items()}
+    for size, row in rows.items():
         mib, count = row.memory_bytes / 2**20, size * nodes
+        costs = ", ".join(f"{each.cpu_per_send_s * 1e6:.0f}" for each in measured[size])
         click.echo(
             f"{size:5}  {count:5}  {mib:13,.0f}  {mib / count:8.1f}  {row.idle_cores:15.3f}  "
-            f"{row.cpu_per_send_s * 1e6:29.1f}"
+            f"{row.cpu_per_send_s * 1e6:29.1f}  ({costs})"
         )
     _report(rows, share)
     if moves:

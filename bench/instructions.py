@@ -1,0 +1,128 @@
+"""`make bench-instructions`: the instructions that a node executes per operation, compared between versions.
+
+Throughput on a shared machine varies by far more than a few percent; instruction counts do not. One node runs
+under Callgrind and gets one request at a time. The counts omit the kernel, replication and flushes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import click
+import grpc.aio
+
+from bench.cells import BATCH, Sender
+from bench.kvraft_cluster import DEVICE, PROGRAM, SENDER, register
+from bench.load import PAYLOAD_BYTES
+from bench.processes import running
+from kvraft.api.addresses import MemberAddresses
+from kvraft.client import Client, OutgoingMessage
+from kvraft.local.child_nodes import TemporaryDirectory, serve_command
+from kvraft.local.ports import free_ports
+from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
+
+USERS = [f"user{number}" for number in range(128)]
+PATIENCE_S = 120.0
+_SERVE = (
+    "import runpy; from kvraft.storage.state import lmdb_engine; lmdb_engine.MAP_BYTES = 1 << 30; "
+    "runpy.run_module('kvraft', run_name='__main__')"
+)
+"""Valgrind cannot map the 256 GiB of address space that a node reserves for its state."""
+Workload = tuple[Callable[[], Awaitable[object]], int, int]
+"""A call, how often it is made, and the operations in it."""
+
+
+def _workloads(channel: grpc.aio.Channel) -> dict[str, Workload]:
+    messages, keys = message_pb2_grpc.MessageServiceStub(channel), kv_pb2_grpc.KvServiceStub(channel)
+    users, numbers, payload = itertools.cycle(USERS), itertools.count(), bytes(PAYLOAD_BYTES)
+
+    async def send() -> None:
+        message = OutgoingMessage(sender_id=SENDER, to=next(users), payload=payload).to_request()
+        message.message.message_id = f"single{next(numbers)}"
+        await messages.SendMessage(message)
+
+    async def consume() -> None:
+        device = {"user_id": next(users), "device_id": DEVICE}
+        pulled = await messages.PullMessages(message_pb2.PullMessagesRequest(**device, max_messages=8))
+        through_seq = pulled.deliveries[-1].seq
+        await messages.AcknowledgeMessages(
+            message_pb2.AcknowledgeMessagesRequest(**device, through_seq=through_seq)
+        )
+
+    return {
+        "put": (lambda: keys.Put(kv_pb2.PutRequest(key=b"%d" % next(numbers), value=payload)), 512, 1),
+        "get": (lambda: keys.Get(kv_pb2.GetRequest(key=b"0")), 512, 1),
+        "send": (send, 512, 1),
+        f"send, in batches of {BATCH}": (Sender(channel, USERS).send, 64, BATCH),
+        "pull and acknowledge, 8 at once": (consume, 256, 8),
+    }
+
+
+async def _count(address: str, pid: int, directory: Path) -> dict[str, float]:
+    async def control(option: str) -> None:
+        command = ["callgrind_control", option, str(pid)]
+        await asyncio.to_thread(subprocess.run, command, check=True, capture_output=True)
+
+    async with Client(address, timeout_s=PATIENCE_S) as client:
+        await register(client, USERS)
+    counts = {}
+    async with grpc.aio.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)]) as channel:
+        await control("--instr=on")
+        for dump, (name, (call, calls, operations)) in enumerate(_workloads(channel).items(), 1):
+            for _ in range(calls // 4):  # the interpreter specializes its bytecode
+                await call()
+            await control("--zero")
+            for _ in range(calls):
+                await call()
+            await control("--dump")
+            total = re.search(r"^totals: (\d+)", (directory / f"counts.{dump}").read_text(), re.MULTILINE)
+            if total is None:
+                raise click.ClickException("Callgrind reported no total")
+            counts[name] = int(total[1]) / (calls * operations)
+    return counts
+
+
+def measure(python: str) -> dict[str, float]:
+    """Returns the instructions per operation of the kvraft that is installed for an interpreter."""
+    program = [python, "-P", "-c", _SERVE]
+    ports = free_ports(2)
+    member = MemberAddresses(*(f"127.0.0.1:{port}" for port in ports))
+    with TemporaryDirectory("kvraft-bench-") as directory:
+        serve = serve_command(
+            node_id=1, cluster_name="bench", data_directory=directory / "node", members={1: member}
+        )
+        callgrind = ["--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={directory}/counts"]
+        command = ["valgrind", *callgrind, *program, *serve[len(PROGRAM) :], "--flush-interval-ms=600000"]
+        with running([command], ports[:1], directory) as (pid,):
+            return asyncio.run(_count(member.client_address, pid, directory))
+
+
+@click.command()
+@click.option(
+    "--before",
+    type=click.Path(exists=True, dir_okay=False),
+    help="The `kvraft` command of another installation.",
+)
+def main(before: str | None) -> None:
+    """Count a node's instructions per operation."""
+    if shutil.which("valgrind") is None:
+        raise click.ClickException("valgrind is not installed")
+    os.environ["PYTHONHASHSEED"] = "0"
+    os.environ.pop("PYTHONPATH", None)
+    older = {} if before is None else measure(str(Path(before).with_name("python")))
+    click.echo(f"{'instructions per operation':34}{'now':>10}" + ("    before   ratio" if older else ""))
+    for name, count in measure(sys.executable).items():
+        compared = f"{older[name]:10,.0f}{count / older[name]:8.3f}" if older else ""
+        click.echo(f"{name:34}{count:10,.0f}{compared}")
+
+
+if __name__ == "__main__":
+    main()
