@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -31,7 +32,7 @@ PROBE_S = 0.5
 """The same for a cell that has been failing for longer than that."""
 CONNECT_S = 0.5
 ACCEPT_S = 2.0
-"""How long a node may take to accept a tunnel."""
+"""How long a node may go without accepting any tunnel while one waits."""
 BACKUP_PART_S = 60.0
 """How long either end of a backup waits for the other."""
 
@@ -63,6 +64,8 @@ class CellLinks:
         self._tunnels = cell_tunnel.TunnelPool(
             lambda address: channels.channel(address, credentials, transport, cell_tunnel.LIMITS)
         )
+        self._accepted = Counter[str]()
+        """Tunnels, by address."""
         self._known: dict[int, _Cell] = {}
         self._stubs: dict[str, tuple[grpc.aio.Channel, CellPeerServiceStub]] = {}
         self._closing: set[asyncio.Task[None]] = set()
@@ -95,8 +98,7 @@ class CellLinks:
         tunnel = self._tunnels.open(cell_id, address, first)
         try:
             try:
-                async with asyncio.timeout(ACCEPT_S):
-                    reply = (await tunnel.read()).reply
+                reply = await self._acceptance(tunnel, address)
             except (RequestError, TimeoutError):
                 self.note_failure(cell_id, address)
                 raise RequestError.of(Reason.NO_LEADER, f"cell {cell_id} did not accept the call") from None
@@ -105,6 +107,22 @@ class CellLinks:
             tunnel.close()
             raise
         return tunnel
+
+    async def _acceptance(self, tunnel: Tunnel, address: str) -> CellReply:
+        """Waits for as long as the node accepts other tunnels: in a burst, retries would only add to its
+        backlog. Raises RequestError, TimeoutError."""
+        reading = asyncio.ensure_future(tunnel.read())
+        try:
+            while True:
+                accepted = self._accepted[address]
+                if (await asyncio.wait((reading,), timeout=ACCEPT_S))[0]:
+                    reply = reading.result().reply
+                    self._accepted[address] += 1
+                    return reply
+                if self._accepted[address] == accepted:
+                    raise TimeoutError
+        finally:
+            reading.cancel()
 
     async def backup(self, cell_id: int) -> AsyncGenerator[bytes, None]:
         address, stub = await self.connect(cell_id)
@@ -152,7 +170,8 @@ class CellLinks:
                 self.note_failure(cell_id, address)
             else:
                 return address, stub
-        raise RequestError.of(Reason.NO_LEADER, f"no node of cell {cell_id} can be reached")
+        remedy = "" if cell.addresses else "; after a restore, record the addresses with `kvctl cell add`"
+        raise RequestError.of(Reason.NO_LEADER, f"no node of cell {cell_id} can be reached{remedy}")
 
     async def call(self, cell_id: int, method: str, request: Any, *, changes_state: bool = False) -> Any:
         """Makes one unary call, whose messages have an `envelope` and a `reply`. Raises RequestError."""

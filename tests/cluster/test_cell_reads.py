@@ -450,10 +450,8 @@ async def test_more_calls_are_forwarded_than_one_connection_carries(site: Site) 
         for _ in range(2):
             channel = grpc.aio.secure_channel(cell.members[1].client_address, credentials, own_connection)
             caller = Caller(await stack.enter_async_context(channel), cell.user_token(ann))
-            for _ in range(12):
-                wave = [caller("WatchPresence", user_ids=[ann]) for _ in range(STREAMS_MAX // 20)]
-                assert not any([(await each.read()).presences[0].online for each in wave])
-                watches += wave
+            watches += [caller("WatchPresence", user_ids=[ann]) for _ in range(STREAMS_MAX * 3 // 5)]
+        assert not any([(await each.read()).presences[0].online for each in watches])
         await site.open_session(ann)
         for each in watches:
             while not (changes := (await each.read()).presences):
