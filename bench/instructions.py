@@ -50,11 +50,13 @@ def _workloads(channel: grpc.aio.Channel) -> dict[str, Workload]:
         await messages.SendMessage(message)
 
     async def consume() -> None:
-        device = {"user_id": next(users), "device_id": DEVICE}
-        pulled = await messages.PullMessages(message_pb2.PullMessagesRequest(**device, max_messages=8))
+        user_id = next(users)
+        pulled = await messages.PullMessages(
+            message_pb2.PullMessagesRequest(user_id=user_id, device_id=DEVICE, max_messages=8)
+        )
         through_seq = pulled.deliveries[-1].seq
         await messages.AcknowledgeMessages(
-            message_pb2.AcknowledgeMessagesRequest(**device, through_seq=through_seq)
+            message_pb2.AcknowledgeMessagesRequest(user_id=user_id, device_id=DEVICE, through_seq=through_seq)
         )
 
     return {
