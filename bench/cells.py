@@ -5,7 +5,8 @@ throughput with every node limited to the same small share of a core. Sends go i
 the leader of the recipient's cell. One cell is an unsharded cluster.
 
 Every cell has the same number of users and gets the same number of sends, as when a cluster grows with its
-load. Otherwise smaller cells would look faster, because a flush rewrites fewer rows.
+load. A shared machine changes its speed from minute to minute, so each cluster is compared with a reference
+cluster of one cell that runs at the same time. Comparing one cell with the reference shows the error.
 """
 
 from __future__ import annotations
@@ -15,9 +16,10 @@ import itertools
 import math
 import statistics
 import time
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager
+from dataclasses import dataclass, field
+from functools import partial
 
 import click
 import grpc.aio
@@ -36,12 +38,15 @@ USERS_PER_CELL = 1_024
 BATCH = 64
 BATCHES_IN_FLIGHT = 2
 """Per cell, while throughput is measured."""
-BATCHES_PER_S = 64
+BATCHES_PER_S = 32
 """Sent to each cell for each second of `--seconds`, while CPU time is measured."""
 FLUSH_S = 2.5
 MOVING_USERS, MOVING_MESSAGES = 100, 2_000
 """In the shard that moves: its share of a cluster with 100,000 users."""
 PAUSE_TARGET_MS, FLAT_TARGET, SCALING_TARGET = 250, 0.10, 3.4
+
+Limit = Callable[[Sequence[int]], AbstractContextManager[str]]
+"""Limits the CPU of these processes, and names the method."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,15 +129,20 @@ async def _idle_cores(cluster: Running, seconds: float) -> float:
     return (cluster.cpu_s() - cpu_s) / (time.perf_counter() - began_s)
 
 
-async def _cpu_per_send_s(cluster: Running, senders: Sequence[Sender], batches: int, idle: float) -> float:
-    """Loads one cell at a time, with one batch in flight. The time includes the last flush."""
-    began_s, cpu_s = time.perf_counter(), cluster.cpu_s()
-    for sender in senders:
-        for _ in range(batches):
-            await sender.send()
+async def _cpu_per_send_s(
+    clusters: Sequence[Running], senders: Sequence[Sender], batches: int, idle_s: float
+) -> list[float]:
+    """Sends one batch at a time, to the cells of all clusters in turn. Includes the last flush."""
+    idle = await asyncio.gather(*(_idle_cores(each, idle_s) for each in clusters))
+    began_s, cpu_s = time.perf_counter(), [each.cpu_s() for each in clusters]
+    for sender in [*senders] * batches:
+        await sender.send()
     await asyncio.sleep(FLUSH_S)
-    used_s = cluster.cpu_s() - cpu_s - idle * (time.perf_counter() - began_s)
-    return used_s / (BATCH * batches * len(senders))
+    elapsed_s = time.perf_counter() - began_s
+    return [
+        (each.cpu_s() - before_s - cores * elapsed_s) / (BATCH * batches * len(each.cells))
+        for each, before_s, cores in zip(clusters, cpu_s, idle, strict=True)
+    ]
 
 
 async def _sends_per_s(senders: Sequence[Sender], seconds: float) -> float:
@@ -149,29 +159,33 @@ async def _sends_per_s(senders: Sequence[Sender], seconds: float) -> float:
     return sends / seconds
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Row:
-    """The measurements of one cluster size."""
+    """The measurements of one cluster size. Each round is a pair: the reference's, and this cluster's."""
 
     memory_bytes: int
     idle_cores: float
-    cpu_per_send_s: float
-    sends_per_s: float = 0.0
+    cpu_per_send_s: list[Sequence[float]] = field(default_factory=list)
+    sends_per_s: list[Sequence[float]] = field(default_factory=list)
     limiter: str = ""
 
 
-async def _measure(cluster: Running, seconds: float, share: float | None, *, cgroups: bool) -> Row:
+async def _measure(
+    reference: Running, cluster: Running, seconds: float, rounds: int, limit: Limit | None
+) -> Row:
     await asyncio.sleep(seconds / 4)  # the last move is cleaned up
-    idle = await _idle_cores(cluster, seconds / 2)
-    memory_bytes = sum(map(resident_bytes, cluster.pids))
-    batches = math.ceil(seconds * BATCHES_PER_S)
-    async with senders_to(cluster) as senders:
-        await _cpu_per_send_s(cluster, senders, math.ceil(batches / 8), idle)  # warm-up
-        cost_s = await _cpu_per_send_s(cluster, senders, batches, idle)
-        if share is None:
-            return Row(memory_bytes, idle, cost_s)
-        with cpu_share.limited(cluster.pids, share, cgroups=cgroups) as limiter:
-            return Row(memory_bytes, idle, cost_s, await _sends_per_s(senders, 2 * seconds), limiter)
+    row = Row(sum(map(resident_bytes, cluster.pids)), await _idle_cores(cluster, seconds / 2))
+    pair, batches = (reference, cluster), math.ceil(seconds * BATCHES_PER_S)
+    async with senders_to(reference) as one, senders_to(cluster) as many:
+        await _cpu_per_send_s(pair, [*one, *many], math.ceil(batches / 4), seconds / 10)  # warm-up
+        for _ in range(rounds):
+            row.cpu_per_send_s.append(await _cpu_per_send_s(pair, [*one, *many], batches, seconds / 2))
+        if limit is not None:
+            with limit([*reference.pids, *cluster.pids]) as row.limiter:
+                for _ in range(rounds):
+                    rates = (_sends_per_s(each, 2 * seconds) for each in (one, many))
+                    row.sends_per_s.append(await asyncio.gather(*rates))
+    return row
 
 
 async def _pauses_s(cluster: Running, moves: int) -> list[float]:
@@ -203,14 +217,11 @@ async def _pauses_s(cluster: Running, moves: int) -> list[float]:
     return sorted(pauses_s)
 
 
-def _median(rows: Sequence[Row]) -> Row:
-    return Row(
-        statistics.median_low(each.memory_bytes for each in rows),
-        statistics.median(each.idle_cores for each in rows),
-        statistics.median(each.cpu_per_send_s for each in rows),
-        statistics.median(each.sends_per_s for each in rows),
-        rows[0].limiter,
-    )
+def _medians(pairs: Sequence[Sequence[float]]) -> tuple[float, float, float, str]:
+    """Returns the medians of the reference, the cluster and their ratio, and the range of the ratio."""
+    ratios = [value / reference for reference, value in pairs]
+    reference, value = map(statistics.median, zip(*pairs, strict=True))
+    return reference, value, statistics.median(ratios), f"{min(ratios):.2f} to {max(ratios):.2f}"
 
 
 def _verdict(*, is_met: bool) -> str:
@@ -218,18 +229,15 @@ def _verdict(*, is_met: bool) -> str:
 
 
 def _report(rows: dict[int, Row], share: float) -> None:
-    if 1 not in rows:
-        return
-    one = rows[1]
-    deviation = max((row.cpu_per_send_s / one.cpu_per_send_s - 1 for row in rows.values()), key=abs)
+    deviation = max((_medians(row.cpu_per_send_s)[2] - 1 for row in rows.values()), key=abs)
     verdict = _verdict(is_met=abs(deviation) <= FLAT_TARGET)
     click.echo(f"CPU per send differs from 1 cell by {deviation:+.1%} at most (target 10%: {verdict})")
     if 4 in rows:
-        ratio = rows[4].sends_per_s / one.sends_per_s
+        one, four, ratio, spread = _medians(rows[4].sends_per_s)
         click.echo(
-            f"with each node limited to {share:.0%} of a core by {one.limiter}: "
-            f"1 cell {one.sends_per_s:,.0f} sends/s, 4 cells {rows[4].sends_per_s:,.0f} sends/s, "
-            f"{ratio:.2f} x (target {SCALING_TARGET} x: {_verdict(is_met=ratio >= SCALING_TARGET)})"
+            f"with each node limited to {share:.0%} of a core by {rows[4].limiter}: "
+            f"1 cell {one:,.0f} sends/s, 4 cells {four:,.0f} sends/s, {ratio:.2f} x ({spread}; "
+            f"target {SCALING_TARGET} x: {_verdict(is_met=ratio >= SCALING_TARGET)})"
         )
 
 
@@ -250,19 +258,17 @@ def main(
 ) -> None:
     """Measure move pauses, and CPU, throughput and memory by number of cells."""
     click.echo(f"{machine()}; batches of {BATCH} sends of {PAYLOAD_BYTES} bytes")
-    click.echo("cells  nodes  idle RSS, MiB  per node  idle CPU, cores  CPU per send on all nodes, us")
-    measured: dict[int, list[Row]] = {size: [] for size in sizes}
-    for size in [*sizes] * rounds:
-        with running(size, nodes) as cluster:
-            limit = share if size in (1, 4) else None
-            measured[size].append(asyncio.run(_measure(cluster, seconds, limit, cgroups=cgroups)))
-    rows = {size: _median(each) for size, each in measured.items()}
-    for size, row in rows.items():
+    click.echo("cells  nodes  idle RSS, MiB  per node  idle CPU, cores  CPU per send, us  reference  ratio")
+    rows, limit = {}, partial(cpu_share.limited, share=share, cgroups=cgroups)
+    for size in sizes:
+        with running(1, nodes) as reference, running(size, nodes) as cluster:
+            measuring = _measure(reference, cluster, seconds, rounds, limit if size == 4 else None)
+            row = rows[size] = asyncio.run(measuring)
         mib, count = row.memory_bytes / 2**20, size * nodes
-        costs = ", ".join(f"{each.cpu_per_send_s * 1e6:.0f}" for each in measured[size])
+        reference_s, cost_s, ratio, spread = _medians(row.cpu_per_send_s)
         click.echo(
             f"{size:5}  {count:5}  {mib:13,.0f}  {mib / count:8.1f}  {row.idle_cores:15.3f}  "
-            f"{row.cpu_per_send_s * 1e6:29.1f}  ({costs})"
+            f"{cost_s * 1e6:16.1f}  {reference_s * 1e6:9.1f}  {ratio:5.2f} ({spread})"
         )
     _report(rows, share)
     if moves:

@@ -1,7 +1,7 @@
 """`make bench-instructions`: the instructions that a node executes per operation, compared between versions.
 
-Throughput on a shared machine varies by far more than a few percent; instruction counts do not. One node runs
-under Callgrind and gets one request at a time. The counts omit the kernel, replication and flushes.
+Throughput on a shared machine varies by far more than a few percent; instruction counts by about 1%. One node
+runs under Callgrind and gets one request at a time. The counts omit the kernel, replication and flushes.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ import itertools
 import os
 import re
 import shutil
+import statistics
 import subprocess
 import sys
+import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -31,6 +33,8 @@ from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
 
 USERS = [f"user{number}" for number in range(128)]
 PATIENCE_S = 120.0
+IDLE_S = 3.0
+"""The idle rate is subtracted, because Callgrind slows down requests but not timers."""
 _SERVE = (
     "import runpy; from kvraft.storage.state import lmdb_engine; lmdb_engine.MAP_BYTES = 1 << 30; "
     "runpy.run_module('kvraft', run_name='__main__')"
@@ -69,26 +73,35 @@ def _workloads(channel: grpc.aio.Channel) -> dict[str, Workload]:
 
 
 async def _count(address: str, pid: int, directory: Path) -> dict[str, float]:
+    dumps = itertools.count(1)
+
     async def control(option: str) -> None:
         command = ["callgrind_control", option, str(pid)]
         await asyncio.to_thread(subprocess.run, command, check=True, capture_output=True)
+
+    async def counted(call: Callable[[], Awaitable[object]], calls: int) -> tuple[int, float]:
+        """Returns the instructions and the seconds."""
+        await control("--zero")
+        began_s = time.perf_counter()
+        for _ in range(calls):
+            await call()
+        await control("--dump")
+        total = re.search(r"^totals: (\d+)", (directory / f"counts.{next(dumps)}").read_text(), re.MULTILINE)
+        if total is None:
+            raise click.ClickException("Callgrind reported no total")
+        return int(total[1]), time.perf_counter() - began_s
 
     async with Client(address, timeout_s=PATIENCE_S) as client:
         await register(client, USERS)
     counts = {}
     async with grpc.aio.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)]) as channel:
         await control("--instr=on")
-        for dump, (name, (call, calls, operations)) in enumerate(_workloads(channel).items(), 1):
+        for name, (call, calls, operations) in _workloads(channel).items():
             for _ in range(calls // 4):  # the interpreter specializes its bytecode
                 await call()
-            await control("--zero")
-            for _ in range(calls):
-                await call()
-            await control("--dump")
-            total = re.search(r"^totals: (\d+)", (directory / f"counts.{dump}").read_text(), re.MULTILINE)
-            if total is None:
-                raise click.ClickException("Callgrind reported no total")
-            counts[name] = int(total[1]) / (calls * operations)
+            busy, busy_s = await counted(call, calls)
+            idle, idle_s = await counted(lambda: asyncio.sleep(IDLE_S), 1)
+            counts[name] = (busy - idle * busy_s / idle_s) / (calls * operations)
     return counts
 
 
@@ -113,17 +126,23 @@ def measure(python: str) -> dict[str, float]:
     type=click.Path(exists=True, dir_okay=False),
     help="The `kvraft` command of another installation.",
 )
-def main(before: str | None) -> None:
+@click.option("--rounds", default=3, show_default=True, type=click.IntRange(1), help="Medians are reported.")
+def main(before: str | None, rounds: int) -> None:
     """Count a node's instructions per operation."""
     if shutil.which("valgrind") is None:
         raise click.ClickException("valgrind is not installed")
     os.environ["PYTHONHASHSEED"] = "0"
     os.environ.pop("PYTHONPATH", None)
-    older = {} if before is None else measure(str(Path(before).with_name("python")))
-    click.echo(f"{'instructions per operation':34}{'now':>10}" + ("    before   ratio" if older else ""))
-    for name, count in measure(sys.executable).items():
-        compared = f"{older[name]:10,.0f}{count / older[name]:8.3f}" if older else ""
-        click.echo(f"{name:34}{count:10,.0f}{compared}")
+    pythons = [sys.executable, *([] if before is None else [str(Path(before).with_name("python"))])]
+    runs = [[measure(python) for python in pythons] for _ in range(rounds)]
+    click.echo(f"{'instructions per operation':34}{'now':>10}" + ("    before   ratio" if before else ""))
+    for name in runs[0][0]:
+        counts = [statistics.median(run[at][name] for run in runs) for at in range(len(pythons))]
+        line = f"{name:34}" + "".join(f"{each:10,.0f}" for each in counts)
+        if before:
+            ratios = [now[name] / older[name] for now, older in runs]
+            line += f"{statistics.median(ratios):8.3f} ({min(ratios):.3f} to {max(ratios):.3f})"
+        click.echo(line)
 
 
 if __name__ == "__main__":
