@@ -153,7 +153,9 @@ class Node:
         self.propose(
             command, caller=caller, grows_state=grows_state, work=work, traces=traces, on_outcome=on_outcome
         )
-        self.gather()
+        # A routed write gathers once its task has submitted it. An earlier turn would split the batch.
+        if not self.cells.is_sharded:
+            self.gather()
         try:
             return await done
         finally:
