@@ -39,8 +39,11 @@ def test_commands_explain_a_missing_permission_or_a_wrong_address(tmp_path: Path
             assert "was erased, but --wait needs the permission admin:cluster" in erased.stderr
             before = await cells.shard_map()
             assert "is not host:port" in await kvctl(cells, "cell", "add", "2", "nonsense", exit_code=2)
-            with pytest.raises(AssertionError, match="peer ports"):
-                await kvctl(cells, "cell", "add", "2", cells[1].endpoints, "--timeout=2")
+            misdirected = await run_as(
+                cells, "admin:cluster", "cell", "add", "2", cells[1].endpoints, "--timeout=2"
+            )
+            assert misdirected.exit_code != 0
+            assert "peer ports" in misdirected.stderr
             assert await cells.shard_map() == before
 
     asyncio.run(story())
@@ -56,7 +59,7 @@ def test_health_fails_in_a_cell_without_a_quorum(tmp_path: Path) -> None:
 
             async def is_unavailable() -> bool:
                 result = await asyncio.to_thread(run_at, cell.endpoints, "health", "--timeout=2")
-                return result.exit_code == 3 and "this cell has no leader" in result.stderr
+                return result.exit_code == 3 and "no endpoint has a leader" in result.stderr
 
             await eventually(is_unavailable, "kvctl health reports the missing leader")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -15,7 +15,7 @@ from kvctl.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import KvraftError, SyncClient
+    from kvraft.client import KvraftError, Status, SyncClient
 
 
 @click.command(cls=Command)
@@ -33,8 +33,8 @@ def health(settings: Settings, *, cluster: bool) -> None:
     """
     endpoints = _members(settings) if cluster else None
     with connect(settings, endpoints=endpoints) as client:
-        failure = _serves(client)
-        found = healths(client.cluster.status_of_all())
+        error, statuses = _serves(client), client.cluster.status_of_all()
+    failure, found = error or _leaderless(statuses.values()), healths(statuses)
     lines = [f"{each.endpoint}  {each.text}" for each in found]
     if failure is None:
         lines += ["the cluster serves", *filter(None, [unhealthy(found)])]
@@ -52,21 +52,32 @@ def _members(settings: Settings) -> str:
     return ",".join(each.client_address for each in members if each.client_address)
 
 
-def _serves(client: SyncClient) -> KvraftError | str | None:
+def _serves(client: SyncClient) -> KvraftError | None:
     """Returns why a linearizable read fails."""
     from kvraft.client import KvraftError
 
     try:
-        client.kv.get(b"\x00")
+        _read_linearizably(client)
     except KvraftError as error:
         return error
-    with suppress(KvraftError):  # keys are read in cell 0, whichever cell is asked
-        copy = client.cells.shard_map(linearizable=False)
-        statuses = client.cluster.status_of_all().values() if copy.is_sharded else ()
-        leaders = [each.header.leader_id for each in statuses if not isinstance(each, KvraftError)]
-        if leaders and not any(leaders):
-            return "this cell has no leader"
     return None
+
+
+def _leaderless(statuses: Iterable[Status | KvraftError]) -> str | None:
+    """The read does not show this in a sharded cluster, where cell 0 serves it whichever cell is asked."""
+    from kvraft.client import KvraftError
+
+    leaders = [each.header.leader_id for each in statuses if not isinstance(each, KvraftError)]
+    return "no endpoint has a leader" if leaders and not any(leaders) else None
+
+
+def _read_linearizably(client: SyncClient) -> None:
+    from kvraft.client import PermissionDenied
+
+    try:
+        client.kv.get(b"\x00")
+    except PermissionDenied:
+        client.cells.shard_map(linearizable=True)  # needs no permission
 
 
 def _object(failure: KvraftError | str | None, found: list[Health]) -> dict[str, Any]:

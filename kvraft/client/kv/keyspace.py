@@ -29,8 +29,6 @@ if TYPE_CHECKING:
     from kvraft.client.kv.txn import TxnOperation, TxnResult
     from kvraft.client.kv.watch import EventKind, Watch
 
-_PROBE_KEY = b"\x00"
-"""Any authenticated caller may read it, but only with the unary RPC."""
 _GET = Method("/kvraft.v1.KvService/Get", kv_pb2.GetResponse.FromString)
 _RANGE = Method("/kvraft.v1.KvService/Range", kv_pb2.RangeResponse.FromString)
 
@@ -72,8 +70,7 @@ class Kv:
         """Reads one key. The result's `kv` is None if the key does not exist."""
         level, min_revision = consistency_fields(consistency)
         response: kv_pb2.GetResponse | pipeline_pb2.ReadResult
-        is_near = self._failover.near is not None and consistency is not LINEARIZABLE
-        if min_revision or is_near or key == _PROBE_KEY:
+        if min_revision or (self._failover.near is not None and consistency is not LINEARIZABLE):
             request = kv_pb2.GetRequest(key=key, consistency=level, min_revision=min_revision)
             response = await self._failover.call(_GET, request)
             header = Header.of(response.header)

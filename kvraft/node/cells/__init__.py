@@ -11,5 +11,5 @@ leading       runs the leader's tasks
 mover         drives moves
 courier       delivers the cross-shard outbox
 holds         pauses all cells for a backup
-replicator    copies the map, auth rows and revocations from cell 0, and ends orphaned sessions
+replicator    sends the shared data of cell 0 to the other cells, and ends orphaned sessions
 """

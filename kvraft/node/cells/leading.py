@@ -11,11 +11,11 @@ from typing import Any, Protocol
 import structlog
 
 from kvraft.api.errors import RequestError
+from kvraft.machine.cells import directory
 from kvraft.node.cells import mover, replicator
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.local_node import LocalNode
-from kvraft.v1.cell_pb2 import CELL_STATE_REMOVED
 
 LOOK_S = 0.25
 IDLE_S, LEASES_S, MEMBERS_S = 0.5, 0.5, 2.0
@@ -63,10 +63,8 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
     }
     if cells.cell_id == 0:
         tasks["sending earlier keys"] = partial(_repeat, cells, replicator.EarlierKeys(cells).send, None)
-    for cell in cells.shard_map().cells:
+    for cell in directory.live_cells(cells.shard_map()):
         cell_id = cell.cell_id
-        if cell.state == CELL_STATE_REMOVED:
-            continue
         tasks[f"delivering to cell {cell_id}"] = partial(
             _repeat, cells, Courier(cells, cell_id).deliver, None
         )

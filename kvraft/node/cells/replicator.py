@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from itertools import islice
 
 from kvraft.api.errors import RequestError
@@ -81,16 +80,20 @@ class EarlierKeys:
         self._sent: set[int] = set()
 
     async def send(self) -> bool:
-        """Always returns False. An unreachable cell is tried again at the next call."""
+        """Always returns False. Raises RequestError if a cell failed, after trying the others."""
         host = self._host
         is_needed = earlier_keys.are_remembered(host.state, read_memory(host.state)[1])
         if self._bloom is None or bool(self._bloom) != is_needed:
             self._bloom, self._sent = await self._build() if is_needed else b"", set()
-        for cell in directory.live_cells(host.shard_map()):
-            if cell.cell_id not in self._sent:
-                with suppress(RequestError):
-                    await apply(host, cell.cell_id, CellCommand(earlier_keys=self._bloom))
-                    self._sent.add(cell.cell_id)
+        failure = None
+        for cell_id in sorted({cell.cell_id for cell in directory.live_cells(host.shard_map())} - self._sent):
+            try:
+                await apply(host, cell_id, CellCommand(earlier_keys=self._bloom))
+                self._sent.add(cell_id)
+            except RequestError as error:
+                failure = error
+        if failure is not None:
+            raise failure
         return False
 
     async def _build(self) -> bytes:
