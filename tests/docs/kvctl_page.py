@@ -23,7 +23,9 @@ _CODE = re.compile(r"'(kv(?:ctl|raft) [^']+)'|(--[a-z-]+|-o json|\bKVRAFT_\w+|\b
 
 def page() -> str:
     """Returns the text of the page."""
-    root = click.Context(kvctl, info_name="kvctl")
+    # Click caches a command's help option, with the names from the first context that asks for it.
+    names = kvctl.context_settings["help_option_names"]
+    root = click.Context(kvctl, info_name="kvctl", help_option_names=names)
     parts = [_HEAD, _summaries(root), "## Global options", _options(root)]
     for child in _children(root):
         parts += _section(child, level=2)
