@@ -15,6 +15,7 @@ BUF = Path(sys.executable).with_name("buf")
 COMMITS = {
     "0.1.0": "0e30f34783e887421ed4031d2a233aaf75e57a01",
     "0.2.0": "cc2beb1e4f13dafea1c0089ebfa17e1d80310c67",
+    "0.3.0": "612c39e2742166783e750bec8cddc5a321278198",
 }
 """Every release, oldest first. Entries are only added."""
 
