@@ -10,8 +10,106 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from kvraft.v1.message_pb2 import MediaRef as MediaRef
+from kvraft.v1.message_pb2 import Message as Message
+from kvraft.v1.message_pb2 import MessageEvent as MessageEvent
+from kvraft.v1.message_pb2 import DevicePayload as DevicePayload
+from kvraft.v1.message_pb2 import Receipt as Receipt
+from kvraft.v1.message_pb2 import DeviceResult as DeviceResult
+from kvraft.v1.message_pb2 import SendMessageRequest as SendMessageRequest
+from kvraft.v1.message_pb2 import SendMessageResponse as SendMessageResponse
+from kvraft.v1.message_pb2 import BatchSendMessagesRequest as BatchSendMessagesRequest
+from kvraft.v1.message_pb2 import BatchSendMessagesResponse as BatchSendMessagesResponse
+from kvraft.v1.message_pb2 import SendError as SendError
+from kvraft.v1.message_pb2 import EditMessageRequest as EditMessageRequest
+from kvraft.v1.message_pb2 import EditMessageResponse as EditMessageResponse
+from kvraft.v1.message_pb2 import DeleteMessageRequest as DeleteMessageRequest
+from kvraft.v1.message_pb2 import DeleteMessageResponse as DeleteMessageResponse
+from kvraft.v1.message_pb2 import ReceiveMessagesRequest as ReceiveMessagesRequest
+from kvraft.v1.message_pb2 import ReceiveCommand as ReceiveCommand
+from kvraft.v1.message_pb2 import Nack as Nack
+from kvraft.v1.message_pb2 import ReceiveMessagesResponse as ReceiveMessagesResponse
+from kvraft.v1.message_pb2 import ReceiveEvent as ReceiveEvent
+from kvraft.v1.message_pb2 import Delivery as Delivery
+from kvraft.v1.message_pb2 import PullMessagesRequest as PullMessagesRequest
+from kvraft.v1.message_pb2 import PullMessagesResponse as PullMessagesResponse
+from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest as AcknowledgeMessagesRequest
+from kvraft.v1.message_pb2 import AcknowledgeMessagesResponse as AcknowledgeMessagesResponse
+from kvraft.v1.message_pb2 import Queue as Queue
+from kvraft.v1.message_pb2 import GetQueueRequest as GetQueueRequest
+from kvraft.v1.message_pb2 import GetQueueResponse as GetQueueResponse
+from kvraft.v1.message_pb2 import ListQueuesRequest as ListQueuesRequest
+from kvraft.v1.message_pb2 import ListQueuesResponse as ListQueuesResponse
+from kvraft.v1.message_pb2 import PurgeQueueRequest as PurgeQueueRequest
+from kvraft.v1.message_pb2 import PurgeQueueResponse as PurgeQueueResponse
+from kvraft.v1.message_pb2 import DeadLetter as DeadLetter
+from kvraft.v1.message_pb2 import ListDeadLettersRequest as ListDeadLettersRequest
+from kvraft.v1.message_pb2 import ListDeadLettersResponse as ListDeadLettersResponse
+from kvraft.v1.message_pb2 import RedriveDeadLettersRequest as RedriveDeadLettersRequest
+from kvraft.v1.message_pb2 import RedriveDeadLettersResponse as RedriveDeadLettersResponse
+from kvraft.v1.message_pb2 import DeleteDeadLettersRequest as DeleteDeadLettersRequest
+from kvraft.v1.message_pb2 import DeleteDeadLettersResponse as DeleteDeadLettersResponse
+from kvraft.v1.message_pb2 import MarkReadRequest as MarkReadRequest
+from kvraft.v1.message_pb2 import MarkReadResponse as MarkReadResponse
+from kvraft.v1.message_pb2 import PushToken as PushToken
+from kvraft.v1.message_pb2 import SetPushTokenRequest as SetPushTokenRequest
+from kvraft.v1.message_pb2 import SetPushTokenResponse as SetPushTokenResponse
+from kvraft.v1.message_pb2 import DeletePushTokenRequest as DeletePushTokenRequest
+from kvraft.v1.message_pb2 import DeletePushTokenResponse as DeletePushTokenResponse
+from kvraft.v1.message_pb2 import PushEntry as PushEntry
+from kvraft.v1.message_pb2 import LeasePushEntriesRequest as LeasePushEntriesRequest
+from kvraft.v1.message_pb2 import LeasePushEntriesResponse as LeasePushEntriesResponse
+from kvraft.v1.message_pb2 import PushResult as PushResult
+from kvraft.v1.message_pb2 import AcknowledgePushEntriesRequest as AcknowledgePushEntriesRequest
+from kvraft.v1.message_pb2 import AcknowledgePushEntriesResponse as AcknowledgePushEntriesResponse
+from kvraft.v1.message_pb2 import Media as Media
+from kvraft.v1.message_pb2 import DeleteMediaRequest as DeleteMediaRequest
+from kvraft.v1.message_pb2 import DeleteMediaResponse as DeleteMediaResponse
+from kvraft.v1.message_pb2 import ReserveMediaCommand as ReserveMediaCommand
+from kvraft.v1.message_pb2 import ReserveMediaResponse as ReserveMediaResponse
+from kvraft.v1.message_pb2 import UpdateUploadCommand as UpdateUploadCommand
+from kvraft.v1.message_pb2 import UpdateUploadResponse as UpdateUploadResponse
+from kvraft.v1.message_pb2 import BindMediaStoreCommand as BindMediaStoreCommand
+from kvraft.v1.message_pb2 import BindMediaStoreResponse as BindMediaStoreResponse
+from kvraft.v1.message_pb2 import ForgetMediaCommand as ForgetMediaCommand
+from kvraft.v1.message_pb2 import ForgetMediaResponse as ForgetMediaResponse
+from kvraft.v1.message_pb2 import ContentType as ContentType
+from kvraft.v1.message_pb2 import MembershipChange as MembershipChange
+from kvraft.v1.message_pb2 import SendView as SendView
+from kvraft.v1.message_pb2 import SendOutcome as SendOutcome
+from kvraft.v1.message_pb2 import PushOutcome as PushOutcome
 
 DESCRIPTOR: _descriptor.FileDescriptor
+CONTENT_TYPE_UNSPECIFIED: _message_pb2.ContentType
+CONTENT_TYPE_TEXT: _message_pb2.ContentType
+CONTENT_TYPE_VOICE: _message_pb2.ContentType
+CONTENT_TYPE_VIDEO: _message_pb2.ContentType
+CONTENT_TYPE_IMAGE: _message_pb2.ContentType
+CONTENT_TYPE_LOCATION: _message_pb2.ContentType
+CONTENT_TYPE_RECEIPT: _message_pb2.ContentType
+CONTENT_TYPE_OPAQUE: _message_pb2.ContentType
+CONTENT_TYPE_EVENT: _message_pb2.ContentType
+MEMBERSHIP_CHANGE_UNSPECIFIED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_CREATED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_ADDED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_REMOVED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_LEFT: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_ROLE_CHANGED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_DELETED: _message_pb2.MembershipChange
+SEND_VIEW_UNSPECIFIED: _message_pb2.SendView
+SEND_VIEW_SENDER: _message_pb2.SendView
+SEND_VIEW_SERVICE: _message_pb2.SendView
+SEND_OUTCOME_UNSPECIFIED: _message_pb2.SendOutcome
+SEND_OUTCOME_QUEUED: _message_pb2.SendOutcome
+SEND_OUTCOME_SCHEDULED: _message_pb2.SendOutcome
+SEND_OUTCOME_BLOCKED: _message_pb2.SendOutcome
+SEND_OUTCOME_HANDED_OVER: _message_pb2.SendOutcome
+SEND_OUTCOME_NOT_ONLINE: _message_pb2.SendOutcome
+SEND_OUTCOME_NO_RECIPIENTS: _message_pb2.SendOutcome
+PUSH_OUTCOME_UNSPECIFIED: _message_pb2.PushOutcome
+PUSH_OUTCOME_SENT: _message_pb2.PushOutcome
+PUSH_OUTCOME_RETRY: _message_pb2.PushOutcome
+PUSH_OUTCOME_TOKEN_INVALID: _message_pb2.PushOutcome
 
 class HistoryDirection(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -135,31 +233,3 @@ class ListHistoryResponse(_message.Message):
     entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
     next_page_token: str
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
-
-class MarkReadRequest(_message.Message):
-    __slots__ = ("user_id", "peer_id", "group_id", "through_revision", "device_id", "suppress_receipt", "request_id")
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    PEER_ID_FIELD_NUMBER: _ClassVar[int]
-    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
-    THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
-    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
-    SUPPRESS_RECEIPT_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    peer_id: str
-    group_id: str
-    through_revision: int
-    device_id: str
-    suppress_receipt: bool
-    request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., through_revision: _Optional[int] = ..., device_id: _Optional[str] = ..., suppress_receipt: _Optional[bool] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class MarkReadResponse(_message.Message):
-    __slots__ = ("header", "read_revision", "unread_count")
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    READ_REVISION_FIELD_NUMBER: _ClassVar[int]
-    UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    read_revision: int
-    unread_count: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., read_revision: _Optional[int] = ..., unread_count: _Optional[int] = ...) -> None: ...

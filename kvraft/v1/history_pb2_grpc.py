@@ -4,6 +4,7 @@ import grpc
 import warnings
 
 from kvraft.v1 import history_pb2 as kvraft_dot_v1_dot_history__pb2
+from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
 GRPC_VERSION = grpc.__version__
@@ -53,8 +54,8 @@ class HistoryServiceStub:
                 _registered_method=True)
         self.MarkRead = channel.unary_unary(
                 '/kvraft.v1.HistoryService/MarkRead',
-                request_serializer=kvraft_dot_v1_dot_history__pb2.MarkReadRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_history__pb2.MarkReadResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_message__pb2.MarkReadRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.MarkReadResponse.FromString,
                 _registered_method=True)
 
 
@@ -116,8 +117,8 @@ def add_HistoryServiceServicer_to_server(servicer, server):
             ),
             'MarkRead': grpc.unary_unary_rpc_method_handler(
                     servicer.MarkRead,
-                    request_deserializer=kvraft_dot_v1_dot_history__pb2.MarkReadRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_history__pb2.MarkReadResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.MarkReadRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.MarkReadResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -228,8 +229,8 @@ class HistoryService:
             request,
             target,
             '/kvraft.v1.HistoryService/MarkRead',
-            kvraft_dot_v1_dot_history__pb2.MarkReadRequest.SerializeToString,
-            kvraft_dot_v1_dot_history__pb2.MarkReadResponse.FromString,
+            kvraft_dot_v1_dot_message__pb2.MarkReadRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.MarkReadResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,34 +1,114 @@
 import datetime
 
 from google.protobuf import duration_pb2 as _duration_pb2
-from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import message_pb2 as _message_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
 from google.protobuf.internal import containers as _containers
-from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from kvraft.v1.message_pb2 import MediaRef as MediaRef
+from kvraft.v1.message_pb2 import Message as Message
+from kvraft.v1.message_pb2 import MessageEvent as MessageEvent
+from kvraft.v1.message_pb2 import DevicePayload as DevicePayload
+from kvraft.v1.message_pb2 import Receipt as Receipt
+from kvraft.v1.message_pb2 import DeviceResult as DeviceResult
+from kvraft.v1.message_pb2 import SendMessageRequest as SendMessageRequest
+from kvraft.v1.message_pb2 import SendMessageResponse as SendMessageResponse
+from kvraft.v1.message_pb2 import BatchSendMessagesRequest as BatchSendMessagesRequest
+from kvraft.v1.message_pb2 import BatchSendMessagesResponse as BatchSendMessagesResponse
+from kvraft.v1.message_pb2 import SendError as SendError
+from kvraft.v1.message_pb2 import EditMessageRequest as EditMessageRequest
+from kvraft.v1.message_pb2 import EditMessageResponse as EditMessageResponse
+from kvraft.v1.message_pb2 import DeleteMessageRequest as DeleteMessageRequest
+from kvraft.v1.message_pb2 import DeleteMessageResponse as DeleteMessageResponse
+from kvraft.v1.message_pb2 import ReceiveMessagesRequest as ReceiveMessagesRequest
+from kvraft.v1.message_pb2 import ReceiveCommand as ReceiveCommand
+from kvraft.v1.message_pb2 import Nack as Nack
+from kvraft.v1.message_pb2 import ReceiveMessagesResponse as ReceiveMessagesResponse
+from kvraft.v1.message_pb2 import ReceiveEvent as ReceiveEvent
+from kvraft.v1.message_pb2 import Delivery as Delivery
+from kvraft.v1.message_pb2 import PullMessagesRequest as PullMessagesRequest
+from kvraft.v1.message_pb2 import PullMessagesResponse as PullMessagesResponse
+from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest as AcknowledgeMessagesRequest
+from kvraft.v1.message_pb2 import AcknowledgeMessagesResponse as AcknowledgeMessagesResponse
+from kvraft.v1.message_pb2 import Queue as Queue
+from kvraft.v1.message_pb2 import GetQueueRequest as GetQueueRequest
+from kvraft.v1.message_pb2 import GetQueueResponse as GetQueueResponse
+from kvraft.v1.message_pb2 import ListQueuesRequest as ListQueuesRequest
+from kvraft.v1.message_pb2 import ListQueuesResponse as ListQueuesResponse
+from kvraft.v1.message_pb2 import PurgeQueueRequest as PurgeQueueRequest
+from kvraft.v1.message_pb2 import PurgeQueueResponse as PurgeQueueResponse
+from kvraft.v1.message_pb2 import DeadLetter as DeadLetter
+from kvraft.v1.message_pb2 import ListDeadLettersRequest as ListDeadLettersRequest
+from kvraft.v1.message_pb2 import ListDeadLettersResponse as ListDeadLettersResponse
+from kvraft.v1.message_pb2 import RedriveDeadLettersRequest as RedriveDeadLettersRequest
+from kvraft.v1.message_pb2 import RedriveDeadLettersResponse as RedriveDeadLettersResponse
+from kvraft.v1.message_pb2 import DeleteDeadLettersRequest as DeleteDeadLettersRequest
+from kvraft.v1.message_pb2 import DeleteDeadLettersResponse as DeleteDeadLettersResponse
+from kvraft.v1.message_pb2 import MarkReadRequest as MarkReadRequest
+from kvraft.v1.message_pb2 import MarkReadResponse as MarkReadResponse
+from kvraft.v1.message_pb2 import PushToken as PushToken
+from kvraft.v1.message_pb2 import SetPushTokenRequest as SetPushTokenRequest
+from kvraft.v1.message_pb2 import SetPushTokenResponse as SetPushTokenResponse
+from kvraft.v1.message_pb2 import DeletePushTokenRequest as DeletePushTokenRequest
+from kvraft.v1.message_pb2 import DeletePushTokenResponse as DeletePushTokenResponse
+from kvraft.v1.message_pb2 import PushEntry as PushEntry
+from kvraft.v1.message_pb2 import LeasePushEntriesRequest as LeasePushEntriesRequest
+from kvraft.v1.message_pb2 import LeasePushEntriesResponse as LeasePushEntriesResponse
+from kvraft.v1.message_pb2 import PushResult as PushResult
+from kvraft.v1.message_pb2 import AcknowledgePushEntriesRequest as AcknowledgePushEntriesRequest
+from kvraft.v1.message_pb2 import AcknowledgePushEntriesResponse as AcknowledgePushEntriesResponse
+from kvraft.v1.message_pb2 import Media as Media
+from kvraft.v1.message_pb2 import DeleteMediaRequest as DeleteMediaRequest
+from kvraft.v1.message_pb2 import DeleteMediaResponse as DeleteMediaResponse
+from kvraft.v1.message_pb2 import ReserveMediaCommand as ReserveMediaCommand
+from kvraft.v1.message_pb2 import ReserveMediaResponse as ReserveMediaResponse
+from kvraft.v1.message_pb2 import UpdateUploadCommand as UpdateUploadCommand
+from kvraft.v1.message_pb2 import UpdateUploadResponse as UpdateUploadResponse
+from kvraft.v1.message_pb2 import BindMediaStoreCommand as BindMediaStoreCommand
+from kvraft.v1.message_pb2 import BindMediaStoreResponse as BindMediaStoreResponse
+from kvraft.v1.message_pb2 import ForgetMediaCommand as ForgetMediaCommand
+from kvraft.v1.message_pb2 import ForgetMediaResponse as ForgetMediaResponse
+from kvraft.v1.message_pb2 import ContentType as ContentType
+from kvraft.v1.message_pb2 import MembershipChange as MembershipChange
+from kvraft.v1.message_pb2 import SendView as SendView
+from kvraft.v1.message_pb2 import SendOutcome as SendOutcome
+from kvraft.v1.message_pb2 import PushOutcome as PushOutcome
 
 DESCRIPTOR: _descriptor.FileDescriptor
-
-class Media(_message.Message):
-    __slots__ = ("user_id", "media_id", "ref", "create_time", "expire_time", "references")
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
-    REF_FIELD_NUMBER: _ClassVar[int]
-    CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
-    EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
-    REFERENCES_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    media_id: str
-    ref: _message_pb2.MediaRef
-    create_time: _timestamp_pb2.Timestamp
-    expire_time: _timestamp_pb2.Timestamp
-    references: int
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., ref: _Optional[_Union[_message_pb2.MediaRef, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., references: _Optional[int] = ...) -> None: ...
+CONTENT_TYPE_UNSPECIFIED: _message_pb2.ContentType
+CONTENT_TYPE_TEXT: _message_pb2.ContentType
+CONTENT_TYPE_VOICE: _message_pb2.ContentType
+CONTENT_TYPE_VIDEO: _message_pb2.ContentType
+CONTENT_TYPE_IMAGE: _message_pb2.ContentType
+CONTENT_TYPE_LOCATION: _message_pb2.ContentType
+CONTENT_TYPE_RECEIPT: _message_pb2.ContentType
+CONTENT_TYPE_OPAQUE: _message_pb2.ContentType
+CONTENT_TYPE_EVENT: _message_pb2.ContentType
+MEMBERSHIP_CHANGE_UNSPECIFIED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_CREATED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_ADDED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_REMOVED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_LEFT: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_ROLE_CHANGED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_DELETED: _message_pb2.MembershipChange
+SEND_VIEW_UNSPECIFIED: _message_pb2.SendView
+SEND_VIEW_SENDER: _message_pb2.SendView
+SEND_VIEW_SERVICE: _message_pb2.SendView
+SEND_OUTCOME_UNSPECIFIED: _message_pb2.SendOutcome
+SEND_OUTCOME_QUEUED: _message_pb2.SendOutcome
+SEND_OUTCOME_SCHEDULED: _message_pb2.SendOutcome
+SEND_OUTCOME_BLOCKED: _message_pb2.SendOutcome
+SEND_OUTCOME_HANDED_OVER: _message_pb2.SendOutcome
+SEND_OUTCOME_NOT_ONLINE: _message_pb2.SendOutcome
+SEND_OUTCOME_NO_RECIPIENTS: _message_pb2.SendOutcome
+PUSH_OUTCOME_UNSPECIFIED: _message_pb2.PushOutcome
+PUSH_OUTCOME_SENT: _message_pb2.PushOutcome
+PUSH_OUTCOME_RETRY: _message_pb2.PushOutcome
+PUSH_OUTCOME_TOKEN_INVALID: _message_pb2.PushOutcome
 
 class UploadMediaRequest(_message.Message):
     __slots__ = ("user_id", "media_id", "mime_type", "size_bytes", "sha256", "ttl", "data")
@@ -54,9 +134,9 @@ class UploadMediaResponse(_message.Message):
     MEDIA_FIELD_NUMBER: _ClassVar[int]
     DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
-    media: Media
+    media: _message_pb2.Media
     duplicate: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Union[Media, _Mapping]] = ..., duplicate: _Optional[bool] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Union[_message_pb2.Media, _Mapping]] = ..., duplicate: _Optional[bool] = ...) -> None: ...
 
 class DownloadMediaRequest(_message.Message):
     __slots__ = ("user_id", "media_id", "viewer_id", "offset", "length", "consistency", "min_revision")
@@ -82,9 +162,9 @@ class DownloadMediaResponse(_message.Message):
     MEDIA_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
-    media: Media
+    media: _message_pb2.Media
     data: bytes
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Union[Media, _Mapping]] = ..., data: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Union[_message_pb2.Media, _Mapping]] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class GetMediaRequest(_message.Message):
     __slots__ = ("user_id", "media_id", "viewer_id", "consistency", "min_revision")
@@ -105,8 +185,8 @@ class GetMediaResponse(_message.Message):
     HEADER_FIELD_NUMBER: _ClassVar[int]
     MEDIA_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
-    media: Media
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Union[Media, _Mapping]] = ...) -> None: ...
+    media: _message_pb2.Media
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Union[_message_pb2.Media, _Mapping]] = ...) -> None: ...
 
 class ListMediaRequest(_message.Message):
     __slots__ = ("user_id", "page_size", "page_token", "consistency", "min_revision")
@@ -131,30 +211,12 @@ class ListMediaResponse(_message.Message):
     USED_FILES_FIELD_NUMBER: _ClassVar[int]
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
-    media: _containers.RepeatedCompositeFieldContainer[Media]
+    media: _containers.RepeatedCompositeFieldContainer[_message_pb2.Media]
     next_page_token: str
     used_bytes: int
     used_files: int
     quota_bytes: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Iterable[_Union[Media, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., used_bytes: _Optional[int] = ..., used_files: _Optional[int] = ..., quota_bytes: _Optional[int] = ...) -> None: ...
-
-class DeleteMediaRequest(_message.Message):
-    __slots__ = ("user_id", "media_id", "request_id")
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    media_id: str
-    request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class DeleteMediaResponse(_message.Message):
-    __slots__ = ("header", "deleted")
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    DELETED_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    deleted: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., media: _Optional[_Iterable[_Union[_message_pb2.Media, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., used_bytes: _Optional[int] = ..., used_files: _Optional[int] = ..., quota_bytes: _Optional[int] = ...) -> None: ...
 
 class AdoptMediaStoreRequest(_message.Message):
     __slots__ = ("delete_unknown",)
@@ -169,85 +231,3 @@ class AdoptMediaStoreResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     deleted_files: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted_files: _Optional[int] = ...) -> None: ...
-
-class ReserveMediaCommand(_message.Message):
-    __slots__ = ("user_id", "media_id", "object_name", "mime_type", "size_bytes", "sha256", "quota_bytes", "timeout_ms")
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
-    OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
-    MIME_TYPE_FIELD_NUMBER: _ClassVar[int]
-    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
-    SHA256_FIELD_NUMBER: _ClassVar[int]
-    QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
-    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    media_id: str
-    object_name: bytes
-    mime_type: str
-    size_bytes: int
-    sha256: bytes
-    quota_bytes: int
-    timeout_ms: int
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., quota_bytes: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
-
-class ReserveMediaResponse(_message.Message):
-    __slots__ = ("media",)
-    MEDIA_FIELD_NUMBER: _ClassVar[int]
-    media: Media
-    def __init__(self, media: _Optional[_Union[Media, _Mapping]] = ...) -> None: ...
-
-class UpdateUploadCommand(_message.Message):
-    __slots__ = ("user_id", "media_id", "object_name", "step", "timeout_ms", "lifetime_ms")
-    class Step(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
-        __slots__ = ()
-        STEP_UNSPECIFIED: _ClassVar[UpdateUploadCommand.Step]
-        STEP_RENEW: _ClassVar[UpdateUploadCommand.Step]
-        STEP_COMMIT: _ClassVar[UpdateUploadCommand.Step]
-        STEP_ABORT: _ClassVar[UpdateUploadCommand.Step]
-    STEP_UNSPECIFIED: UpdateUploadCommand.Step
-    STEP_RENEW: UpdateUploadCommand.Step
-    STEP_COMMIT: UpdateUploadCommand.Step
-    STEP_ABORT: UpdateUploadCommand.Step
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
-    OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
-    STEP_FIELD_NUMBER: _ClassVar[int]
-    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
-    LIFETIME_MS_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    media_id: str
-    object_name: bytes
-    step: UpdateUploadCommand.Step
-    timeout_ms: int
-    lifetime_ms: int
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., step: _Optional[_Union[UpdateUploadCommand.Step, str]] = ..., timeout_ms: _Optional[int] = ..., lifetime_ms: _Optional[int] = ...) -> None: ...
-
-class UpdateUploadResponse(_message.Message):
-    __slots__ = ("media",)
-    MEDIA_FIELD_NUMBER: _ClassVar[int]
-    media: Media
-    def __init__(self, media: _Optional[_Union[Media, _Mapping]] = ...) -> None: ...
-
-class BindMediaStoreCommand(_message.Message):
-    __slots__ = ("store_id", "marker", "adopt")
-    STORE_ID_FIELD_NUMBER: _ClassVar[int]
-    MARKER_FIELD_NUMBER: _ClassVar[int]
-    ADOPT_FIELD_NUMBER: _ClassVar[int]
-    store_id: bytes
-    marker: bytes
-    adopt: bool
-    def __init__(self, store_id: _Optional[bytes] = ..., marker: _Optional[bytes] = ..., adopt: _Optional[bool] = ...) -> None: ...
-
-class BindMediaStoreResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
-
-class ForgetMediaCommand(_message.Message):
-    __slots__ = ("entries",)
-    ENTRIES_FIELD_NUMBER: _ClassVar[int]
-    entries: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
-
-class ForgetMediaResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...

@@ -4,6 +4,7 @@ import grpc
 import warnings
 
 from kvraft.v1 import media_pb2 as kvraft_dot_v1_dot_media__pb2
+from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
 GRPC_VERSION = grpc.__version__
@@ -62,8 +63,8 @@ class MediaServiceStub:
                 _registered_method=True)
         self.DeleteMedia = channel.unary_unary(
                 '/kvraft.v1.MediaService/DeleteMedia',
-                request_serializer=kvraft_dot_v1_dot_media__pb2.DeleteMediaRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_media__pb2.DeleteMediaResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_message__pb2.DeleteMediaRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.DeleteMediaResponse.FromString,
                 _registered_method=True)
         self.AdoptMediaStore = channel.unary_unary(
                 '/kvraft.v1.MediaService/AdoptMediaStore',
@@ -163,8 +164,8 @@ def add_MediaServiceServicer_to_server(servicer, server):
             ),
             'DeleteMedia': grpc.unary_unary_rpc_method_handler(
                     servicer.DeleteMedia,
-                    request_deserializer=kvraft_dot_v1_dot_media__pb2.DeleteMediaRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_media__pb2.DeleteMediaResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.DeleteMediaRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.DeleteMediaResponse.SerializeToString,
             ),
             'AdoptMediaStore': grpc.unary_unary_rpc_method_handler(
                     servicer.AdoptMediaStore,
@@ -311,8 +312,8 @@ class MediaService:
             request,
             target,
             '/kvraft.v1.MediaService/DeleteMedia',
-            kvraft_dot_v1_dot_media__pb2.DeleteMediaRequest.SerializeToString,
-            kvraft_dot_v1_dot_media__pb2.DeleteMediaResponse.FromString,
+            kvraft_dot_v1_dot_message__pb2.DeleteMediaRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.DeleteMediaResponse.FromString,
             options,
             channel_credentials,
             insecure,

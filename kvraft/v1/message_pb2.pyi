@@ -50,6 +50,13 @@ class SendOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SEND_OUTCOME_HANDED_OVER: _ClassVar[SendOutcome]
     SEND_OUTCOME_NOT_ONLINE: _ClassVar[SendOutcome]
     SEND_OUTCOME_NO_RECIPIENTS: _ClassVar[SendOutcome]
+
+class PushOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PUSH_OUTCOME_UNSPECIFIED: _ClassVar[PushOutcome]
+    PUSH_OUTCOME_SENT: _ClassVar[PushOutcome]
+    PUSH_OUTCOME_RETRY: _ClassVar[PushOutcome]
+    PUSH_OUTCOME_TOKEN_INVALID: _ClassVar[PushOutcome]
 CONTENT_TYPE_UNSPECIFIED: ContentType
 CONTENT_TYPE_TEXT: ContentType
 CONTENT_TYPE_VOICE: ContentType
@@ -76,6 +83,10 @@ SEND_OUTCOME_BLOCKED: SendOutcome
 SEND_OUTCOME_HANDED_OVER: SendOutcome
 SEND_OUTCOME_NOT_ONLINE: SendOutcome
 SEND_OUTCOME_NO_RECIPIENTS: SendOutcome
+PUSH_OUTCOME_UNSPECIFIED: PushOutcome
+PUSH_OUTCOME_SENT: PushOutcome
+PUSH_OUTCOME_RETRY: PushOutcome
+PUSH_OUTCOME_TOKEN_INVALID: PushOutcome
 
 class MediaRef(_message.Message):
     __slots__ = ("uri", "size_bytes", "mime_type", "sha256")
@@ -717,3 +728,270 @@ class DeleteDeadLettersResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     deleted: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[int] = ...) -> None: ...
+
+class MarkReadRequest(_message.Message):
+    __slots__ = ("user_id", "peer_id", "group_id", "through_revision", "device_id", "suppress_receipt", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    SUPPRESS_RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    peer_id: str
+    group_id: str
+    through_revision: int
+    device_id: str
+    suppress_receipt: bool
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., through_revision: _Optional[int] = ..., device_id: _Optional[str] = ..., suppress_receipt: _Optional[bool] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class MarkReadResponse(_message.Message):
+    __slots__ = ("header", "read_revision", "unread_count")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    READ_REVISION_FIELD_NUMBER: _ClassVar[int]
+    UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    read_revision: int
+    unread_count: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., read_revision: _Optional[int] = ..., unread_count: _Optional[int] = ...) -> None: ...
+
+class PushToken(_message.Message):
+    __slots__ = ("provider", "token")
+    PROVIDER_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    provider: str
+    token: str
+    def __init__(self, provider: _Optional[str] = ..., token: _Optional[str] = ...) -> None: ...
+
+class SetPushTokenRequest(_message.Message):
+    __slots__ = ("user_id", "device_id", "token", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    device_id: str
+    token: PushToken
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class SetPushTokenResponse(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
+
+class DeletePushTokenRequest(_message.Message):
+    __slots__ = ("user_id", "device_id", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    device_id: str
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class DeletePushTokenResponse(_message.Message):
+    __slots__ = ("header", "deleted")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    deleted: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
+
+class PushEntry(_message.Message):
+    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert")
+    class Alert(_message.Message):
+        __slots__ = ("sender_id", "group_id", "content_type")
+        SENDER_ID_FIELD_NUMBER: _ClassVar[int]
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
+        sender_id: str
+        group_id: str
+        content_type: ContentType
+        def __init__(self, sender_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ...) -> None: ...
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    WAITING_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
+    ALERT_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    device_id: str
+    token: PushToken
+    lease_revision: int
+    waiting_messages: int
+    attempt: int
+    create_time: _timestamp_pb2.Timestamp
+    alert: PushEntry.Alert
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ...) -> None: ...
+
+class LeasePushEntriesRequest(_message.Message):
+    __slots__ = ("max_entries", "lease_duration", "wait", "request_id")
+    MAX_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    LEASE_DURATION_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    max_entries: int
+    lease_duration: _duration_pb2.Duration
+    wait: _duration_pb2.Duration
+    request_id: _common_pb2.RequestId
+    def __init__(self, max_entries: _Optional[int] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class LeasePushEntriesResponse(_message.Message):
+    __slots__ = ("header", "entries")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    entries: _containers.RepeatedCompositeFieldContainer[PushEntry]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[PushEntry, _Mapping]]] = ...) -> None: ...
+
+class PushResult(_message.Message):
+    __slots__ = ("user_id", "device_id", "lease_revision", "outcome", "retry_delay")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    RETRY_DELAY_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    device_id: str
+    lease_revision: int
+    outcome: PushOutcome
+    retry_delay: _duration_pb2.Duration
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., lease_revision: _Optional[int] = ..., outcome: _Optional[_Union[PushOutcome, str]] = ..., retry_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class AcknowledgePushEntriesRequest(_message.Message):
+    __slots__ = ("results", "request_id")
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[PushResult]
+    request_id: _common_pb2.RequestId
+    def __init__(self, results: _Optional[_Iterable[_Union[PushResult, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class AcknowledgePushEntriesResponse(_message.Message):
+    __slots__ = ("header", "acknowledged")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    acknowledged: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ...) -> None: ...
+
+class Media(_message.Message):
+    __slots__ = ("user_id", "media_id", "ref", "create_time", "expire_time", "references")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
+    REF_FIELD_NUMBER: _ClassVar[int]
+    CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
+    REFERENCES_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    media_id: str
+    ref: MediaRef
+    create_time: _timestamp_pb2.Timestamp
+    expire_time: _timestamp_pb2.Timestamp
+    references: int
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., ref: _Optional[_Union[MediaRef, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., references: _Optional[int] = ...) -> None: ...
+
+class DeleteMediaRequest(_message.Message):
+    __slots__ = ("user_id", "media_id", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    media_id: str
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class DeleteMediaResponse(_message.Message):
+    __slots__ = ("header", "deleted")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    deleted: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
+
+class ReserveMediaCommand(_message.Message):
+    __slots__ = ("user_id", "media_id", "object_name", "mime_type", "size_bytes", "sha256", "quota_bytes", "timeout_ms")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
+    MIME_TYPE_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SHA256_FIELD_NUMBER: _ClassVar[int]
+    QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    media_id: str
+    object_name: bytes
+    mime_type: str
+    size_bytes: int
+    sha256: bytes
+    quota_bytes: int
+    timeout_ms: int
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., quota_bytes: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class ReserveMediaResponse(_message.Message):
+    __slots__ = ("media",)
+    MEDIA_FIELD_NUMBER: _ClassVar[int]
+    media: Media
+    def __init__(self, media: _Optional[_Union[Media, _Mapping]] = ...) -> None: ...
+
+class UpdateUploadCommand(_message.Message):
+    __slots__ = ("user_id", "media_id", "object_name", "step", "timeout_ms", "lifetime_ms")
+    class Step(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        STEP_UNSPECIFIED: _ClassVar[UpdateUploadCommand.Step]
+        STEP_RENEW: _ClassVar[UpdateUploadCommand.Step]
+        STEP_COMMIT: _ClassVar[UpdateUploadCommand.Step]
+        STEP_ABORT: _ClassVar[UpdateUploadCommand.Step]
+    STEP_UNSPECIFIED: UpdateUploadCommand.Step
+    STEP_RENEW: UpdateUploadCommand.Step
+    STEP_COMMIT: UpdateUploadCommand.Step
+    STEP_ABORT: UpdateUploadCommand.Step
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    LIFETIME_MS_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    media_id: str
+    object_name: bytes
+    step: UpdateUploadCommand.Step
+    timeout_ms: int
+    lifetime_ms: int
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., step: _Optional[_Union[UpdateUploadCommand.Step, str]] = ..., timeout_ms: _Optional[int] = ..., lifetime_ms: _Optional[int] = ...) -> None: ...
+
+class UpdateUploadResponse(_message.Message):
+    __slots__ = ("media",)
+    MEDIA_FIELD_NUMBER: _ClassVar[int]
+    media: Media
+    def __init__(self, media: _Optional[_Union[Media, _Mapping]] = ...) -> None: ...
+
+class BindMediaStoreCommand(_message.Message):
+    __slots__ = ("store_id", "marker", "adopt")
+    STORE_ID_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    ADOPT_FIELD_NUMBER: _ClassVar[int]
+    store_id: bytes
+    marker: bytes
+    adopt: bool
+    def __init__(self, store_id: _Optional[bytes] = ..., marker: _Optional[bytes] = ..., adopt: _Optional[bool] = ...) -> None: ...
+
+class BindMediaStoreResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ForgetMediaCommand(_message.Message):
+    __slots__ = ("entries",)
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class ForgetMediaResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...

@@ -22,14 +22,13 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
-from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
-from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
+from kvraft.v1.message_pb2 import *
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\",\n\tPushToken\x12\x10\n\x08provider\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\t\"\x88\x01\n\x13SetPushTokenRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12#\n\x05token\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"A\n\x14SetPushTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"f\n\x16\x44\x65letePushTokenRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"U\n\x17\x44\x65letePushTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"~\n\x15ListPushTokensRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\xda\x01\n\x16ListPushTokensResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12=\n\x06tokens\x18\x02 \x03(\x0b\x32-.kvraft.v1.ListPushTokensResponse.DeviceToken\x1aV\n\x0b\x44\x65viceToken\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12#\n\x05token\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12\x0f\n\x07pending\x18\x03 \x01(\x08\"\xcf\x02\n\tPushEntry\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12#\n\x05token\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12\x16\n\x0elease_revision\x18\x04 \x01(\x04\x12\x18\n\x10waiting_messages\x18\x05 \x01(\x04\x12\x0f\n\x07\x61ttempt\x18\x06 \x01(\r\x12/\n\x0b\x63reate_time\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12)\n\x05\x61lert\x18\x08 \x01(\x0b\x32\x1a.kvraft.v1.PushEntry.Alert\x1aZ\n\x05\x41lert\x12\x11\n\tsender_id\x18\x01 \x01(\t\x12\x10\n\x08group_id\x18\x02 \x01(\t\x12,\n\x0c\x63ontent_type\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.ContentType\"\xb4\x01\n\x17LeasePushEntriesRequest\x12\x13\n\x0bmax_entries\x18\x01 \x01(\r\x12\x31\n\x0elease_duration\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"l\n\x18LeasePushEntriesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12%\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x14.kvraft.v1.PushEntry\"\xa1\x01\n\nPushResult\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\x16\n\x0elease_revision\x18\x03 \x01(\x04\x12\'\n\x07outcome\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.PushOutcome\x12.\n\x0bretry_delay\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\"q\n\x1d\x41\x63knowledgePushEntriesRequest\x12&\n\x07results\x18\x01 \x03(\x0b\x32\x15.kvraft.v1.PushResult\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x1e\x41\x63knowledgePushEntriesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x14\n\x0c\x61\x63knowledged\x18\x02 \x01(\r*z\n\x0bPushOutcome\x12\x1c\n\x18PUSH_OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n\x11PUSH_OUTCOME_SENT\x10\x01\x12\x16\n\x12PUSH_OUTCOME_RETRY\x10\x02\x12\x1e\n\x1aPUSH_OUTCOME_TOKEN_INVALID\x10\x03\x32\xb7\x04\n\x0bPushService\x12\x64\n\x0cSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x02\x12m\n\x0f\x44\x65letePushToken\x12!.kvraft.v1.DeletePushTokenRequest\x1a\".kvraft.v1.DeletePushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x12k\n\x0eListPushTokens\x12 .kvraft.v1.ListPushTokensRequest\x1a!.kvraft.v1.ListPushTokensResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12i\n\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x12{\n\x16\x41\x63knowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"~\n\x15ListPushTokensRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\xda\x01\n\x16ListPushTokensResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12=\n\x06tokens\x18\x02 \x03(\x0b\x32-.kvraft.v1.ListPushTokensResponse.DeviceToken\x1aV\n\x0b\x44\x65viceToken\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12#\n\x05token\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12\x0f\n\x07pending\x18\x03 \x01(\x08\x32\xb7\x04\n\x0bPushService\x12\x64\n\x0cSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x02\x12m\n\x0f\x44\x65letePushToken\x12!.kvraft.v1.DeletePushTokenRequest\x1a\".kvraft.v1.DeletePushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x12k\n\x0eListPushTokens\x12 .kvraft.v1.ListPushTokensRequest\x1a!.kvraft.v1.ListPushTokensResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12i\n\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x12{\n\x16\x41\x63knowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -47,38 +46,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PUSHSERVICE'].methods_by_name['LeasePushEntries']._serialized_options = b'\252\273\030\010\020\006\030\002 \002(\002'
   _globals['_PUSHSERVICE'].methods_by_name['AcknowledgePushEntries']._loaded_options = None
   _globals['_PUSHSERVICE'].methods_by_name['AcknowledgePushEntries']._serialized_options = b'\252\273\030\010\020\006\030\002 \002(\002'
-  _globals['_PUSHOUTCOME']._serialized_start=1977
-  _globals['_PUSHOUTCOME']._serialized_end=2099
-  _globals['_PUSHTOKEN']._serialized_start=176
-  _globals['_PUSHTOKEN']._serialized_end=220
-  _globals['_SETPUSHTOKENREQUEST']._serialized_start=223
-  _globals['_SETPUSHTOKENREQUEST']._serialized_end=359
-  _globals['_SETPUSHTOKENRESPONSE']._serialized_start=361
-  _globals['_SETPUSHTOKENRESPONSE']._serialized_end=426
-  _globals['_DELETEPUSHTOKENREQUEST']._serialized_start=428
-  _globals['_DELETEPUSHTOKENREQUEST']._serialized_end=530
-  _globals['_DELETEPUSHTOKENRESPONSE']._serialized_start=532
-  _globals['_DELETEPUSHTOKENRESPONSE']._serialized_end=617
-  _globals['_LISTPUSHTOKENSREQUEST']._serialized_start=619
-  _globals['_LISTPUSHTOKENSREQUEST']._serialized_end=745
-  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_start=748
-  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_end=966
-  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_start=880
-  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_end=966
-  _globals['_PUSHENTRY']._serialized_start=969
-  _globals['_PUSHENTRY']._serialized_end=1304
-  _globals['_PUSHENTRY_ALERT']._serialized_start=1214
-  _globals['_PUSHENTRY_ALERT']._serialized_end=1304
-  _globals['_LEASEPUSHENTRIESREQUEST']._serialized_start=1307
-  _globals['_LEASEPUSHENTRIESREQUEST']._serialized_end=1487
-  _globals['_LEASEPUSHENTRIESRESPONSE']._serialized_start=1489
-  _globals['_LEASEPUSHENTRIESRESPONSE']._serialized_end=1597
-  _globals['_PUSHRESULT']._serialized_start=1600
-  _globals['_PUSHRESULT']._serialized_end=1761
-  _globals['_ACKNOWLEDGEPUSHENTRIESREQUEST']._serialized_start=1763
-  _globals['_ACKNOWLEDGEPUSHENTRIESREQUEST']._serialized_end=1876
-  _globals['_ACKNOWLEDGEPUSHENTRIESRESPONSE']._serialized_start=1878
-  _globals['_ACKNOWLEDGEPUSHENTRIESRESPONSE']._serialized_end=1975
-  _globals['_PUSHSERVICE']._serialized_start=2102
-  _globals['_PUSHSERVICE']._serialized_end=2669
+  _globals['_LISTPUSHTOKENSREQUEST']._serialized_start=111
+  _globals['_LISTPUSHTOKENSREQUEST']._serialized_end=237
+  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_start=240
+  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_end=458
+  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_start=372
+  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_end=458
+  _globals['_PUSHSERVICE']._serialized_start=461
+  _globals['_PUSHSERVICE']._serialized_end=1028
 # @@protoc_insertion_point(module_scope)

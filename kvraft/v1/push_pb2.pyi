@@ -1,73 +1,111 @@
-import datetime
-
-from google.protobuf import duration_pb2 as _duration_pb2
-from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import message_pb2 as _message_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
 from google.protobuf.internal import containers as _containers
-from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from kvraft.v1.message_pb2 import MediaRef as MediaRef
+from kvraft.v1.message_pb2 import Message as Message
+from kvraft.v1.message_pb2 import MessageEvent as MessageEvent
+from kvraft.v1.message_pb2 import DevicePayload as DevicePayload
+from kvraft.v1.message_pb2 import Receipt as Receipt
+from kvraft.v1.message_pb2 import DeviceResult as DeviceResult
+from kvraft.v1.message_pb2 import SendMessageRequest as SendMessageRequest
+from kvraft.v1.message_pb2 import SendMessageResponse as SendMessageResponse
+from kvraft.v1.message_pb2 import BatchSendMessagesRequest as BatchSendMessagesRequest
+from kvraft.v1.message_pb2 import BatchSendMessagesResponse as BatchSendMessagesResponse
+from kvraft.v1.message_pb2 import SendError as SendError
+from kvraft.v1.message_pb2 import EditMessageRequest as EditMessageRequest
+from kvraft.v1.message_pb2 import EditMessageResponse as EditMessageResponse
+from kvraft.v1.message_pb2 import DeleteMessageRequest as DeleteMessageRequest
+from kvraft.v1.message_pb2 import DeleteMessageResponse as DeleteMessageResponse
+from kvraft.v1.message_pb2 import ReceiveMessagesRequest as ReceiveMessagesRequest
+from kvraft.v1.message_pb2 import ReceiveCommand as ReceiveCommand
+from kvraft.v1.message_pb2 import Nack as Nack
+from kvraft.v1.message_pb2 import ReceiveMessagesResponse as ReceiveMessagesResponse
+from kvraft.v1.message_pb2 import ReceiveEvent as ReceiveEvent
+from kvraft.v1.message_pb2 import Delivery as Delivery
+from kvraft.v1.message_pb2 import PullMessagesRequest as PullMessagesRequest
+from kvraft.v1.message_pb2 import PullMessagesResponse as PullMessagesResponse
+from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest as AcknowledgeMessagesRequest
+from kvraft.v1.message_pb2 import AcknowledgeMessagesResponse as AcknowledgeMessagesResponse
+from kvraft.v1.message_pb2 import Queue as Queue
+from kvraft.v1.message_pb2 import GetQueueRequest as GetQueueRequest
+from kvraft.v1.message_pb2 import GetQueueResponse as GetQueueResponse
+from kvraft.v1.message_pb2 import ListQueuesRequest as ListQueuesRequest
+from kvraft.v1.message_pb2 import ListQueuesResponse as ListQueuesResponse
+from kvraft.v1.message_pb2 import PurgeQueueRequest as PurgeQueueRequest
+from kvraft.v1.message_pb2 import PurgeQueueResponse as PurgeQueueResponse
+from kvraft.v1.message_pb2 import DeadLetter as DeadLetter
+from kvraft.v1.message_pb2 import ListDeadLettersRequest as ListDeadLettersRequest
+from kvraft.v1.message_pb2 import ListDeadLettersResponse as ListDeadLettersResponse
+from kvraft.v1.message_pb2 import RedriveDeadLettersRequest as RedriveDeadLettersRequest
+from kvraft.v1.message_pb2 import RedriveDeadLettersResponse as RedriveDeadLettersResponse
+from kvraft.v1.message_pb2 import DeleteDeadLettersRequest as DeleteDeadLettersRequest
+from kvraft.v1.message_pb2 import DeleteDeadLettersResponse as DeleteDeadLettersResponse
+from kvraft.v1.message_pb2 import MarkReadRequest as MarkReadRequest
+from kvraft.v1.message_pb2 import MarkReadResponse as MarkReadResponse
+from kvraft.v1.message_pb2 import PushToken as PushToken
+from kvraft.v1.message_pb2 import SetPushTokenRequest as SetPushTokenRequest
+from kvraft.v1.message_pb2 import SetPushTokenResponse as SetPushTokenResponse
+from kvraft.v1.message_pb2 import DeletePushTokenRequest as DeletePushTokenRequest
+from kvraft.v1.message_pb2 import DeletePushTokenResponse as DeletePushTokenResponse
+from kvraft.v1.message_pb2 import PushEntry as PushEntry
+from kvraft.v1.message_pb2 import LeasePushEntriesRequest as LeasePushEntriesRequest
+from kvraft.v1.message_pb2 import LeasePushEntriesResponse as LeasePushEntriesResponse
+from kvraft.v1.message_pb2 import PushResult as PushResult
+from kvraft.v1.message_pb2 import AcknowledgePushEntriesRequest as AcknowledgePushEntriesRequest
+from kvraft.v1.message_pb2 import AcknowledgePushEntriesResponse as AcknowledgePushEntriesResponse
+from kvraft.v1.message_pb2 import Media as Media
+from kvraft.v1.message_pb2 import DeleteMediaRequest as DeleteMediaRequest
+from kvraft.v1.message_pb2 import DeleteMediaResponse as DeleteMediaResponse
+from kvraft.v1.message_pb2 import ReserveMediaCommand as ReserveMediaCommand
+from kvraft.v1.message_pb2 import ReserveMediaResponse as ReserveMediaResponse
+from kvraft.v1.message_pb2 import UpdateUploadCommand as UpdateUploadCommand
+from kvraft.v1.message_pb2 import UpdateUploadResponse as UpdateUploadResponse
+from kvraft.v1.message_pb2 import BindMediaStoreCommand as BindMediaStoreCommand
+from kvraft.v1.message_pb2 import BindMediaStoreResponse as BindMediaStoreResponse
+from kvraft.v1.message_pb2 import ForgetMediaCommand as ForgetMediaCommand
+from kvraft.v1.message_pb2 import ForgetMediaResponse as ForgetMediaResponse
+from kvraft.v1.message_pb2 import ContentType as ContentType
+from kvraft.v1.message_pb2 import MembershipChange as MembershipChange
+from kvraft.v1.message_pb2 import SendView as SendView
+from kvraft.v1.message_pb2 import SendOutcome as SendOutcome
+from kvraft.v1.message_pb2 import PushOutcome as PushOutcome
 
 DESCRIPTOR: _descriptor.FileDescriptor
-
-class PushOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
-    __slots__ = ()
-    PUSH_OUTCOME_UNSPECIFIED: _ClassVar[PushOutcome]
-    PUSH_OUTCOME_SENT: _ClassVar[PushOutcome]
-    PUSH_OUTCOME_RETRY: _ClassVar[PushOutcome]
-    PUSH_OUTCOME_TOKEN_INVALID: _ClassVar[PushOutcome]
-PUSH_OUTCOME_UNSPECIFIED: PushOutcome
-PUSH_OUTCOME_SENT: PushOutcome
-PUSH_OUTCOME_RETRY: PushOutcome
-PUSH_OUTCOME_TOKEN_INVALID: PushOutcome
-
-class PushToken(_message.Message):
-    __slots__ = ("provider", "token")
-    PROVIDER_FIELD_NUMBER: _ClassVar[int]
-    TOKEN_FIELD_NUMBER: _ClassVar[int]
-    provider: str
-    token: str
-    def __init__(self, provider: _Optional[str] = ..., token: _Optional[str] = ...) -> None: ...
-
-class SetPushTokenRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "token", "request_id")
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
-    TOKEN_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    device_id: str
-    token: PushToken
-    request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class SetPushTokenResponse(_message.Message):
-    __slots__ = ("header",)
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
-
-class DeletePushTokenRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "request_id")
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    device_id: str
-    request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class DeletePushTokenResponse(_message.Message):
-    __slots__ = ("header", "deleted")
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    DELETED_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    deleted: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
+CONTENT_TYPE_UNSPECIFIED: _message_pb2.ContentType
+CONTENT_TYPE_TEXT: _message_pb2.ContentType
+CONTENT_TYPE_VOICE: _message_pb2.ContentType
+CONTENT_TYPE_VIDEO: _message_pb2.ContentType
+CONTENT_TYPE_IMAGE: _message_pb2.ContentType
+CONTENT_TYPE_LOCATION: _message_pb2.ContentType
+CONTENT_TYPE_RECEIPT: _message_pb2.ContentType
+CONTENT_TYPE_OPAQUE: _message_pb2.ContentType
+CONTENT_TYPE_EVENT: _message_pb2.ContentType
+MEMBERSHIP_CHANGE_UNSPECIFIED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_CREATED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_ADDED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_REMOVED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_LEFT: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_ROLE_CHANGED: _message_pb2.MembershipChange
+MEMBERSHIP_CHANGE_DELETED: _message_pb2.MembershipChange
+SEND_VIEW_UNSPECIFIED: _message_pb2.SendView
+SEND_VIEW_SENDER: _message_pb2.SendView
+SEND_VIEW_SERVICE: _message_pb2.SendView
+SEND_OUTCOME_UNSPECIFIED: _message_pb2.SendOutcome
+SEND_OUTCOME_QUEUED: _message_pb2.SendOutcome
+SEND_OUTCOME_SCHEDULED: _message_pb2.SendOutcome
+SEND_OUTCOME_BLOCKED: _message_pb2.SendOutcome
+SEND_OUTCOME_HANDED_OVER: _message_pb2.SendOutcome
+SEND_OUTCOME_NOT_ONLINE: _message_pb2.SendOutcome
+SEND_OUTCOME_NO_RECIPIENTS: _message_pb2.SendOutcome
+PUSH_OUTCOME_UNSPECIFIED: _message_pb2.PushOutcome
+PUSH_OUTCOME_SENT: _message_pb2.PushOutcome
+PUSH_OUTCOME_RETRY: _message_pb2.PushOutcome
+PUSH_OUTCOME_TOKEN_INVALID: _message_pb2.PushOutcome
 
 class ListPushTokensRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "consistency", "min_revision")
@@ -89,90 +127,11 @@ class ListPushTokensResponse(_message.Message):
         TOKEN_FIELD_NUMBER: _ClassVar[int]
         PENDING_FIELD_NUMBER: _ClassVar[int]
         device_id: str
-        token: PushToken
+        token: _message_pb2.PushToken
         pending: bool
-        def __init__(self, device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., pending: _Optional[bool] = ...) -> None: ...
+        def __init__(self, device_id: _Optional[str] = ..., token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., pending: _Optional[bool] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TOKENS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     tokens: _containers.RepeatedCompositeFieldContainer[ListPushTokensResponse.DeviceToken]
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., tokens: _Optional[_Iterable[_Union[ListPushTokensResponse.DeviceToken, _Mapping]]] = ...) -> None: ...
-
-class PushEntry(_message.Message):
-    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert")
-    class Alert(_message.Message):
-        __slots__ = ("sender_id", "group_id", "content_type")
-        SENDER_ID_FIELD_NUMBER: _ClassVar[int]
-        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
-        CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
-        sender_id: str
-        group_id: str
-        content_type: _message_pb2.ContentType
-        def __init__(self, sender_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[_message_pb2.ContentType, str]] = ...) -> None: ...
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
-    TOKEN_FIELD_NUMBER: _ClassVar[int]
-    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
-    WAITING_MESSAGES_FIELD_NUMBER: _ClassVar[int]
-    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
-    CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
-    ALERT_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    device_id: str
-    token: PushToken
-    lease_revision: int
-    waiting_messages: int
-    attempt: int
-    create_time: _timestamp_pb2.Timestamp
-    alert: PushEntry.Alert
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ...) -> None: ...
-
-class LeasePushEntriesRequest(_message.Message):
-    __slots__ = ("max_entries", "lease_duration", "wait", "request_id")
-    MAX_ENTRIES_FIELD_NUMBER: _ClassVar[int]
-    LEASE_DURATION_FIELD_NUMBER: _ClassVar[int]
-    WAIT_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    max_entries: int
-    lease_duration: _duration_pb2.Duration
-    wait: _duration_pb2.Duration
-    request_id: _common_pb2.RequestId
-    def __init__(self, max_entries: _Optional[int] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class LeasePushEntriesResponse(_message.Message):
-    __slots__ = ("header", "entries")
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    ENTRIES_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    entries: _containers.RepeatedCompositeFieldContainer[PushEntry]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[PushEntry, _Mapping]]] = ...) -> None: ...
-
-class PushResult(_message.Message):
-    __slots__ = ("user_id", "device_id", "lease_revision", "outcome", "retry_delay")
-    USER_ID_FIELD_NUMBER: _ClassVar[int]
-    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
-    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
-    OUTCOME_FIELD_NUMBER: _ClassVar[int]
-    RETRY_DELAY_FIELD_NUMBER: _ClassVar[int]
-    user_id: str
-    device_id: str
-    lease_revision: int
-    outcome: PushOutcome
-    retry_delay: _duration_pb2.Duration
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., lease_revision: _Optional[int] = ..., outcome: _Optional[_Union[PushOutcome, str]] = ..., retry_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
-
-class AcknowledgePushEntriesRequest(_message.Message):
-    __slots__ = ("results", "request_id")
-    RESULTS_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    results: _containers.RepeatedCompositeFieldContainer[PushResult]
-    request_id: _common_pb2.RequestId
-    def __init__(self, results: _Optional[_Iterable[_Union[PushResult, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class AcknowledgePushEntriesResponse(_message.Message):
-    __slots__ = ("header", "acknowledged")
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    acknowledged: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ...) -> None: ...

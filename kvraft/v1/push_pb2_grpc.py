@@ -3,6 +3,7 @@
 import grpc
 import warnings
 
+from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 from kvraft.v1 import push_pb2 as kvraft_dot_v1_dot_push__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
@@ -37,13 +38,13 @@ class PushServiceStub:
         """
         self.SetPushToken = channel.unary_unary(
                 '/kvraft.v1.PushService/SetPushToken',
-                request_serializer=kvraft_dot_v1_dot_push__pb2.SetPushTokenRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_push__pb2.SetPushTokenResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_message__pb2.SetPushTokenRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.SetPushTokenResponse.FromString,
                 _registered_method=True)
         self.DeletePushToken = channel.unary_unary(
                 '/kvraft.v1.PushService/DeletePushToken',
-                request_serializer=kvraft_dot_v1_dot_push__pb2.DeletePushTokenRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_push__pb2.DeletePushTokenResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_message__pb2.DeletePushTokenRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.DeletePushTokenResponse.FromString,
                 _registered_method=True)
         self.ListPushTokens = channel.unary_unary(
                 '/kvraft.v1.PushService/ListPushTokens',
@@ -52,13 +53,13 @@ class PushServiceStub:
                 _registered_method=True)
         self.LeasePushEntries = channel.unary_unary(
                 '/kvraft.v1.PushService/LeasePushEntries',
-                request_serializer=kvraft_dot_v1_dot_push__pb2.LeasePushEntriesRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_push__pb2.LeasePushEntriesResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_message__pb2.LeasePushEntriesRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.LeasePushEntriesResponse.FromString,
                 _registered_method=True)
         self.AcknowledgePushEntries = channel.unary_unary(
                 '/kvraft.v1.PushService/AcknowledgePushEntries',
-                request_serializer=kvraft_dot_v1_dot_push__pb2.AcknowledgePushEntriesRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_push__pb2.AcknowledgePushEntriesResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_message__pb2.AcknowledgePushEntriesRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.AcknowledgePushEntriesResponse.FromString,
                 _registered_method=True)
 
 
@@ -109,13 +110,13 @@ def add_PushServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'SetPushToken': grpc.unary_unary_rpc_method_handler(
                     servicer.SetPushToken,
-                    request_deserializer=kvraft_dot_v1_dot_push__pb2.SetPushTokenRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_push__pb2.SetPushTokenResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.SetPushTokenRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.SetPushTokenResponse.SerializeToString,
             ),
             'DeletePushToken': grpc.unary_unary_rpc_method_handler(
                     servicer.DeletePushToken,
-                    request_deserializer=kvraft_dot_v1_dot_push__pb2.DeletePushTokenRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_push__pb2.DeletePushTokenResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.DeletePushTokenRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.DeletePushTokenResponse.SerializeToString,
             ),
             'ListPushTokens': grpc.unary_unary_rpc_method_handler(
                     servicer.ListPushTokens,
@@ -124,13 +125,13 @@ def add_PushServiceServicer_to_server(servicer, server):
             ),
             'LeasePushEntries': grpc.unary_unary_rpc_method_handler(
                     servicer.LeasePushEntries,
-                    request_deserializer=kvraft_dot_v1_dot_push__pb2.LeasePushEntriesRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_push__pb2.LeasePushEntriesResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.LeasePushEntriesRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.LeasePushEntriesResponse.SerializeToString,
             ),
             'AcknowledgePushEntries': grpc.unary_unary_rpc_method_handler(
                     servicer.AcknowledgePushEntries,
-                    request_deserializer=kvraft_dot_v1_dot_push__pb2.AcknowledgePushEntriesRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_push__pb2.AcknowledgePushEntriesResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.AcknowledgePushEntriesRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.AcknowledgePushEntriesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -159,8 +160,8 @@ class PushService:
             request,
             target,
             '/kvraft.v1.PushService/SetPushToken',
-            kvraft_dot_v1_dot_push__pb2.SetPushTokenRequest.SerializeToString,
-            kvraft_dot_v1_dot_push__pb2.SetPushTokenResponse.FromString,
+            kvraft_dot_v1_dot_message__pb2.SetPushTokenRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.SetPushTokenResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -186,8 +187,8 @@ class PushService:
             request,
             target,
             '/kvraft.v1.PushService/DeletePushToken',
-            kvraft_dot_v1_dot_push__pb2.DeletePushTokenRequest.SerializeToString,
-            kvraft_dot_v1_dot_push__pb2.DeletePushTokenResponse.FromString,
+            kvraft_dot_v1_dot_message__pb2.DeletePushTokenRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.DeletePushTokenResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -240,8 +241,8 @@ class PushService:
             request,
             target,
             '/kvraft.v1.PushService/LeasePushEntries',
-            kvraft_dot_v1_dot_push__pb2.LeasePushEntriesRequest.SerializeToString,
-            kvraft_dot_v1_dot_push__pb2.LeasePushEntriesResponse.FromString,
+            kvraft_dot_v1_dot_message__pb2.LeasePushEntriesRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.LeasePushEntriesResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -267,8 +268,8 @@ class PushService:
             request,
             target,
             '/kvraft.v1.PushService/AcknowledgePushEntries',
-            kvraft_dot_v1_dot_push__pb2.AcknowledgePushEntriesRequest.SerializeToString,
-            kvraft_dot_v1_dot_push__pb2.AcknowledgePushEntriesResponse.FromString,
+            kvraft_dot_v1_dot_message__pb2.AcknowledgePushEntriesRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.AcknowledgePushEntriesResponse.FromString,
             options,
             channel_credentials,
             insecure,

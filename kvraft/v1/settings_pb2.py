@@ -22,12 +22,12 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
-from google.protobuf import field_mask_pb2 as google_dot_protobuf_dot_field__mask__pb2
 from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
+from kvraft.v1.common_pb2 import *
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"{\n\x0cUserSettings\x12/\n\x11history_retention\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.Retention\x12:\n\x13presence_visibility\x18\x02 \x01(\x0e\x32\x1d.kvraft.v1.PresenceVisibility\"l\n\x16GetUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"o\n\x17GetUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings\"\xb2\x01\n\x19UpdateUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings\x12/\n\x0bupdate_mask\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"r\n\x1aUpdateUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings*\x9d\x01\n\x12PresenceVisibility\x12#\n\x1fPRESENCE_VISIBILITY_UNSPECIFIED\x10\x00\x12 \n\x1cPRESENCE_VISIBILITY_EVERYONE\x10\x01\x12 \n\x1cPRESENCE_VISIBILITY_CONTACTS\x10\x02\x12\x1e\n\x1aPRESENCE_VISIBILITY_NOBODY\x10\x03\x32\xf9\x01\n\x0fSettingsService\x12n\n\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12v\n\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"l\n\x16GetUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"o\n\x17GetUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings2\xf9\x01\n\x0fSettingsService\x12n\n\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12v\n\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x00\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,18 +39,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SETTINGSSERVICE'].methods_by_name['GetUserSettings']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\002'
   _globals['_SETTINGSSERVICE'].methods_by_name['UpdateUserSettings']._loaded_options = None
   _globals['_SETTINGSSERVICE'].methods_by_name['UpdateUserSettings']._serialized_options = b'\252\273\030\017\n\007user_id\030\002 \002(\002'
-  _globals['_PRESENCEVISIBILITY']._serialized_start=770
-  _globals['_PRESENCEVISIBILITY']._serialized_end=927
-  _globals['_USERSETTINGS']._serialized_start=124
-  _globals['_USERSETTINGS']._serialized_end=247
-  _globals['_GETUSERSETTINGSREQUEST']._serialized_start=249
-  _globals['_GETUSERSETTINGSREQUEST']._serialized_end=357
-  _globals['_GETUSERSETTINGSRESPONSE']._serialized_start=359
-  _globals['_GETUSERSETTINGSRESPONSE']._serialized_end=470
-  _globals['_UPDATEUSERSETTINGSREQUEST']._serialized_start=473
-  _globals['_UPDATEUSERSETTINGSREQUEST']._serialized_end=651
-  _globals['_UPDATEUSERSETTINGSRESPONSE']._serialized_start=653
-  _globals['_UPDATEUSERSETTINGSRESPONSE']._serialized_end=767
-  _globals['_SETTINGSSERVICE']._serialized_start=930
-  _globals['_SETTINGSSERVICE']._serialized_end=1179
+  _globals['_GETUSERSETTINGSREQUEST']._serialized_start=90
+  _globals['_GETUSERSETTINGSREQUEST']._serialized_end=198
+  _globals['_GETUSERSETTINGSRESPONSE']._serialized_start=200
+  _globals['_GETUSERSETTINGSRESPONSE']._serialized_end=311
+  _globals['_SETTINGSSERVICE']._serialized_start=314
+  _globals['_SETTINGSSERVICE']._serialized_end=563
 # @@protoc_insertion_point(module_scope)

@@ -3,6 +3,7 @@
 import grpc
 import warnings
 
+from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import settings_pb2 as kvraft_dot_v1_dot_settings__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
@@ -43,8 +44,8 @@ class SettingsServiceStub:
                 _registered_method=True)
         self.UpdateUserSettings = channel.unary_unary(
                 '/kvraft.v1.SettingsService/UpdateUserSettings',
-                request_serializer=kvraft_dot_v1_dot_settings__pb2.UpdateUserSettingsRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_settings__pb2.UpdateUserSettingsResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsResponse.FromString,
                 _registered_method=True)
 
 
@@ -77,8 +78,8 @@ def add_SettingsServiceServicer_to_server(servicer, server):
             ),
             'UpdateUserSettings': grpc.unary_unary_rpc_method_handler(
                     servicer.UpdateUserSettings,
-                    request_deserializer=kvraft_dot_v1_dot_settings__pb2.UpdateUserSettingsRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_settings__pb2.UpdateUserSettingsResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -135,8 +136,8 @@ class SettingsService:
             request,
             target,
             '/kvraft.v1.SettingsService/UpdateUserSettings',
-            kvraft_dot_v1_dot_settings__pb2.UpdateUserSettingsRequest.SerializeToString,
-            kvraft_dot_v1_dot_settings__pb2.UpdateUserSettingsResponse.FromString,
+            kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsRequest.SerializeToString,
+            kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsResponse.FromString,
             options,
             channel_credentials,
             insecure,

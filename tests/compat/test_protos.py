@@ -23,7 +23,11 @@ ACCEPTED = {
         r'|File option "(go_package|java_package|java_multiple_files)"'
         # The peer protocol and the stored rows were never part of a client RPC.
         r'|file "kvraft/v1/(command|raft)\.proto" was deleted|message "(User|Queue|Entry)Row" was deleted'
-    )
+    ),
+    # These files re-export the types that moved; `test_proto_builds` checks that no name is lost.
+    "0.3.0": re.compile(
+        r'^kvraft/v1/(history|media|push|settings)\.proto:.* (message|enum) "[\w.]+" was deleted from file'
+    ),
 }
 
 

@@ -1,7 +1,7 @@
+from kvraft.v1 import common_pb2 as _common_pb2
+from kvraft.v1 import message_pb2 as _message_pb2
 from kvraft.v1 import prekey_pb2 as _prekey_pb2
-from kvraft.v1 import push_pb2 as _push_pb2
 from kvraft.v1 import session_pb2 as _session_pb2
-from kvraft.v1 import settings_pb2 as _settings_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -58,8 +58,8 @@ class UserRow(_message.Message):
     contacts_floor_revision: int
     blocked: int
     groups: int
-    settings: _settings_pb2.UserSettings
-    def __init__(self, devices: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time_ms: _Optional[int] = ..., last_seen_day_ms: _Optional[int] = ..., contacts: _Optional[int] = ..., deleted_contacts: _Optional[int] = ..., contacts_floor_revision: _Optional[int] = ..., blocked: _Optional[int] = ..., groups: _Optional[int] = ..., settings: _Optional[_Union[_settings_pb2.UserSettings, _Mapping]] = ...) -> None: ...
+    settings: _common_pb2.UserSettings
+    def __init__(self, devices: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time_ms: _Optional[int] = ..., last_seen_day_ms: _Optional[int] = ..., contacts: _Optional[int] = ..., deleted_contacts: _Optional[int] = ..., contacts_floor_revision: _Optional[int] = ..., blocked: _Optional[int] = ..., groups: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.UserSettings, _Mapping]] = ...) -> None: ...
 
 class PushRow(_message.Message):
     __slots__ = ("token", "create_ms", "ready_ms", "return_ms", "lease_revision", "leased_seq", "notified_seq", "attempts")
@@ -71,7 +71,7 @@ class PushRow(_message.Message):
     LEASED_SEQ_FIELD_NUMBER: _ClassVar[int]
     NOTIFIED_SEQ_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
-    token: _push_pb2.PushToken
+    token: _message_pb2.PushToken
     create_ms: int
     ready_ms: int
     return_ms: int
@@ -79,7 +79,7 @@ class PushRow(_message.Message):
     leased_seq: int
     notified_seq: int
     attempts: int
-    def __init__(self, token: _Optional[_Union[_push_pb2.PushToken, _Mapping]] = ..., create_ms: _Optional[int] = ..., ready_ms: _Optional[int] = ..., return_ms: _Optional[int] = ..., lease_revision: _Optional[int] = ..., leased_seq: _Optional[int] = ..., notified_seq: _Optional[int] = ..., attempts: _Optional[int] = ...) -> None: ...
+    def __init__(self, token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., create_ms: _Optional[int] = ..., ready_ms: _Optional[int] = ..., return_ms: _Optional[int] = ..., lease_revision: _Optional[int] = ..., leased_seq: _Optional[int] = ..., notified_seq: _Optional[int] = ..., attempts: _Optional[int] = ...) -> None: ...
 
 class PrekeysRow(_message.Message):
     __slots__ = ("identity_key", "signed_prekey")

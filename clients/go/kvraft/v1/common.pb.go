@@ -1,4 +1,5 @@
-// Types shared by all services: response headers, read consistency and request IDs.
+// Types shared by all services: response headers, read consistency and request IDs. Also defines
+// the UpdateUserSettings command, for user_data.proto.
 //
 // Server-generated integers do not exceed 2^53 - 1, so JavaScript represents them exactly. The
 // exception is a backup's digest.
@@ -15,6 +16,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -84,6 +86,63 @@ func (x Consistency) Number() protoreflect.EnumNumber {
 // Deprecated: Use Consistency.Descriptor instead.
 func (Consistency) EnumDescriptor() ([]byte, []int) {
 	return file_kvraft_v1_common_proto_rawDescGZIP(), []int{0}
+}
+
+// Who can see whether a user is online, and when they were last seen. Blocked users never can.
+type PresenceVisibility int32
+
+const (
+	// Defaults to EVERYONE.
+	PresenceVisibility_PRESENCE_VISIBILITY_UNSPECIFIED PresenceVisibility = 0
+	// All users.
+	PresenceVisibility_PRESENCE_VISIBILITY_EVERYONE PresenceVisibility = 1
+	// Only the users in this user's contact list.
+	PresenceVisibility_PRESENCE_VISIBILITY_CONTACTS PresenceVisibility = 2
+	// No other user.
+	PresenceVisibility_PRESENCE_VISIBILITY_NOBODY PresenceVisibility = 3
+)
+
+// Enum value maps for PresenceVisibility.
+var (
+	PresenceVisibility_name = map[int32]string{
+		0: "PRESENCE_VISIBILITY_UNSPECIFIED",
+		1: "PRESENCE_VISIBILITY_EVERYONE",
+		2: "PRESENCE_VISIBILITY_CONTACTS",
+		3: "PRESENCE_VISIBILITY_NOBODY",
+	}
+	PresenceVisibility_value = map[string]int32{
+		"PRESENCE_VISIBILITY_UNSPECIFIED": 0,
+		"PRESENCE_VISIBILITY_EVERYONE":    1,
+		"PRESENCE_VISIBILITY_CONTACTS":    2,
+		"PRESENCE_VISIBILITY_NOBODY":      3,
+	}
+)
+
+func (x PresenceVisibility) Enum() *PresenceVisibility {
+	p := new(PresenceVisibility)
+	*p = x
+	return p
+}
+
+func (x PresenceVisibility) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PresenceVisibility) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_common_proto_enumTypes[1].Descriptor()
+}
+
+func (PresenceVisibility) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_common_proto_enumTypes[1]
+}
+
+func (x PresenceVisibility) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PresenceVisibility.Descriptor instead.
+func (PresenceVisibility) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_common_proto_rawDescGZIP(), []int{1}
 }
 
 // Identifies the responding node and the revision of the response.
@@ -308,11 +367,195 @@ func (x *Retention) GetMaxMessages() uint32 {
 	return 0
 }
 
+// The settings of a user, shared by all their devices.
+type UserSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Retention of this user's copy of each direct conversation.
+	HistoryRetention *Retention `protobuf:"bytes,1,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
+	// Who can see this user's presence.
+	PresenceVisibility PresenceVisibility `protobuf:"varint,2,opt,name=presence_visibility,json=presenceVisibility,proto3,enum=kvraft.v1.PresenceVisibility" json:"presence_visibility,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *UserSettings) Reset() {
+	*x = UserSettings{}
+	mi := &file_kvraft_v1_common_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserSettings) ProtoMessage() {}
+
+func (x *UserSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_common_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
+func (*UserSettings) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_common_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *UserSettings) GetHistoryRetention() *Retention {
+	if x != nil {
+		return x.HistoryRetention
+	}
+	return nil
+}
+
+func (x *UserSettings) GetPresenceVisibility() PresenceVisibility {
+	if x != nil {
+		return x.PresenceVisibility
+	}
+	return PresenceVisibility_PRESENCE_VISIBILITY_UNSPECIFIED
+}
+
+// Request for UpdateUserSettings.
+type UpdateUserSettingsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// New settings.
+	Settings *UserSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Fields to update: `history_retention` or `presence_visibility` (default: those that are set).
+	// Name a field without setting it to restore its default.
+	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,3,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateUserSettingsRequest) Reset() {
+	*x = UpdateUserSettingsRequest{}
+	mi := &file_kvraft_v1_common_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateUserSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateUserSettingsRequest) ProtoMessage() {}
+
+func (x *UpdateUserSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_common_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateUserSettingsRequest.ProtoReflect.Descriptor instead.
+func (*UpdateUserSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_common_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UpdateUserSettingsRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *UpdateUserSettingsRequest) GetSettings() *UserSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *UpdateUserSettingsRequest) GetUpdateMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.UpdateMask
+	}
+	return nil
+}
+
+func (x *UpdateUserSettingsRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from UpdateUserSettings.
+type UpdateUserSettingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the write, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The resulting settings.
+	Settings      *UserSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateUserSettingsResponse) Reset() {
+	*x = UpdateUserSettingsResponse{}
+	mi := &file_kvraft_v1_common_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateUserSettingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateUserSettingsResponse) ProtoMessage() {}
+
+func (x *UpdateUserSettingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_common_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateUserSettingsResponse.ProtoReflect.Descriptor instead.
+func (*UpdateUserSettingsResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_common_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *UpdateUserSettingsResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *UpdateUserSettingsResponse) GetSettings() *UserSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 var File_kvraft_v1_common_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_common_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/common.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\"\xb2\x01\n" +
+	"\x16kvraft/v1/common.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\"\xb2\x01\n" +
 	"\x0eResponseHeader\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
@@ -327,12 +570,30 @@ const file_kvraft_v1_common_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x04 \x01(\fR\x0eidempotencyKey\"b\n" +
 	"\tRetention\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12!\n" +
-	"\fmax_messages\x18\x02 \x01(\rR\vmaxMessages*y\n" +
+	"\fmax_messages\x18\x02 \x01(\rR\vmaxMessages\"\xa1\x01\n" +
+	"\fUserSettings\x12A\n" +
+	"\x11history_retention\x18\x01 \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\x12N\n" +
+	"\x13presence_visibility\x18\x02 \x01(\x0e2\x1d.kvraft.v1.PresenceVisibilityR\x12presenceVisibility\"\xdb\x01\n" +
+	"\x19UpdateUserSettingsRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x123\n" +
+	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings\x12;\n" +
+	"\vupdate_mask\x18\x03 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
+	"updateMask\x123\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x84\x01\n" +
+	"\x1aUpdateUserSettingsResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x123\n" +
+	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings*y\n" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x18\n" +
 	"\x14CONSISTENCY_AT_LEAST\x10\x02\x12\x15\n" +
-	"\x11CONSISTENCY_STALE\x10\x03B3\n" +
+	"\x11CONSISTENCY_STALE\x10\x03*\x9d\x01\n" +
+	"\x12PresenceVisibility\x12#\n" +
+	"\x1fPRESENCE_VISIBILITY_UNSPECIFIED\x10\x00\x12 \n" +
+	"\x1cPRESENCE_VISIBILITY_EVERYONE\x10\x01\x12 \n" +
+	"\x1cPRESENCE_VISIBILITY_CONTACTS\x10\x02\x12\x1e\n" +
+	"\x1aPRESENCE_VISIBILITY_NOBODY\x10\x03B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (
@@ -347,22 +608,34 @@ func file_kvraft_v1_common_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_common_proto_rawDescData
 }
 
-var file_kvraft_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_kvraft_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_kvraft_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_kvraft_v1_common_proto_goTypes = []any{
-	(Consistency)(0),            // 0: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),      // 1: kvraft.v1.ResponseHeader
-	(*RequestId)(nil),           // 2: kvraft.v1.RequestId
-	(*Retention)(nil),           // 3: kvraft.v1.Retention
-	(*durationpb.Duration)(nil), // 4: google.protobuf.Duration
+	(Consistency)(0),                   // 0: kvraft.v1.Consistency
+	(PresenceVisibility)(0),            // 1: kvraft.v1.PresenceVisibility
+	(*ResponseHeader)(nil),             // 2: kvraft.v1.ResponseHeader
+	(*RequestId)(nil),                  // 3: kvraft.v1.RequestId
+	(*Retention)(nil),                  // 4: kvraft.v1.Retention
+	(*UserSettings)(nil),               // 5: kvraft.v1.UserSettings
+	(*UpdateUserSettingsRequest)(nil),  // 6: kvraft.v1.UpdateUserSettingsRequest
+	(*UpdateUserSettingsResponse)(nil), // 7: kvraft.v1.UpdateUserSettingsResponse
+	(*durationpb.Duration)(nil),        // 8: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),      // 9: google.protobuf.FieldMask
 }
 var file_kvraft_v1_common_proto_depIdxs = []int32{
-	4, // 0: kvraft.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	8, // 0: kvraft.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	4, // 1: kvraft.v1.UserSettings.history_retention:type_name -> kvraft.v1.Retention
+	1, // 2: kvraft.v1.UserSettings.presence_visibility:type_name -> kvraft.v1.PresenceVisibility
+	5, // 3: kvraft.v1.UpdateUserSettingsRequest.settings:type_name -> kvraft.v1.UserSettings
+	9, // 4: kvraft.v1.UpdateUserSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	3, // 5: kvraft.v1.UpdateUserSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	2, // 6: kvraft.v1.UpdateUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	5, // 7: kvraft.v1.UpdateUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_common_proto_init() }
@@ -375,8 +648,8 @@ func file_kvraft_v1_common_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_common_proto_rawDesc), len(file_kvraft_v1_common_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   3,
+			NumEnums:      2,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

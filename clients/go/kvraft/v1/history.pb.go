@@ -865,202 +865,6 @@ func (x *ListHistoryResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Request for MarkRead.
-type MarkReadRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the user whose conversation it is.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// The other side of the conversation.
-	//
-	// Types that are valid to be assigned to Conversation:
-	//
-	//	*MarkReadRequest_PeerId
-	//	*MarkReadRequest_GroupId
-	Conversation isMarkReadRequest_Conversation `protobuf_oneof:"conversation"`
-	// Marks all messages up to and including this revision as read. Required.
-	ThroughRevision uint64 `protobuf:"varint,4,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
-	// Optional ID of the device on which the user read. It receives no event.
-	DeviceId string `protobuf:"bytes,5,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// Whether to keep the new marker private: other users get no read receipt.
-	SuppressReceipt bool `protobuf:"varint,6,opt,name=suppress_receipt,json=suppressReceipt,proto3" json:"suppress_receipt,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MarkReadRequest) Reset() {
-	*x = MarkReadRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MarkReadRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MarkReadRequest) ProtoMessage() {}
-
-func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MarkReadRequest.ProtoReflect.Descriptor instead.
-func (*MarkReadRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *MarkReadRequest) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *MarkReadRequest) GetConversation() isMarkReadRequest_Conversation {
-	if x != nil {
-		return x.Conversation
-	}
-	return nil
-}
-
-func (x *MarkReadRequest) GetPeerId() string {
-	if x != nil {
-		if x, ok := x.Conversation.(*MarkReadRequest_PeerId); ok {
-			return x.PeerId
-		}
-	}
-	return ""
-}
-
-func (x *MarkReadRequest) GetGroupId() string {
-	if x != nil {
-		if x, ok := x.Conversation.(*MarkReadRequest_GroupId); ok {
-			return x.GroupId
-		}
-	}
-	return ""
-}
-
-func (x *MarkReadRequest) GetThroughRevision() uint64 {
-	if x != nil {
-		return x.ThroughRevision
-	}
-	return 0
-}
-
-func (x *MarkReadRequest) GetDeviceId() string {
-	if x != nil {
-		return x.DeviceId
-	}
-	return ""
-}
-
-func (x *MarkReadRequest) GetSuppressReceipt() bool {
-	if x != nil {
-		return x.SuppressReceipt
-	}
-	return false
-}
-
-func (x *MarkReadRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-type isMarkReadRequest_Conversation interface {
-	isMarkReadRequest_Conversation()
-}
-
-type MarkReadRequest_PeerId struct {
-	// ID of the other user.
-	PeerId string `protobuf:"bytes,2,opt,name=peer_id,json=peerId,proto3,oneof"`
-}
-
-type MarkReadRequest_GroupId struct {
-	// ID of the group.
-	GroupId string `protobuf:"bytes,3,opt,name=group_id,json=groupId,proto3,oneof"`
-}
-
-func (*MarkReadRequest_PeerId) isMarkReadRequest_Conversation() {}
-
-func (*MarkReadRequest_GroupId) isMarkReadRequest_Conversation() {}
-
-// Response from MarkRead.
-type MarkReadResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the write, or the current revision if nothing changed.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// The resulting read marker.
-	ReadRevision uint64 `protobuf:"varint,2,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
-	// The resulting number of unread messages.
-	UnreadCount   uint64 `protobuf:"varint,3,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MarkReadResponse) Reset() {
-	*x = MarkReadResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MarkReadResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MarkReadResponse) ProtoMessage() {}
-
-func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MarkReadResponse.ProtoReflect.Descriptor instead.
-func (*MarkReadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *MarkReadResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *MarkReadResponse) GetReadRevision() uint64 {
-	if x != nil {
-		return x.ReadRevision
-	}
-	return 0
-}
-
-func (x *MarkReadResponse) GetUnreadCount() uint64 {
-	if x != nil {
-		return x.UnreadCount
-	}
-	return 0
-}
-
 var File_kvraft_v1_history_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_history_proto_rawDesc = "" +
@@ -1121,21 +925,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x13ListHistoryResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +
 	"\aentries\x18\x02 \x03(\v2\x17.kvraft.v1.HistoryEntryR\aentries\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\x9a\x02\n" +
-	"\x0fMarkReadRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
-	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
-	"\bgroup_id\x18\x03 \x01(\tH\x00R\agroupId\x12)\n" +
-	"\x10through_revision\x18\x04 \x01(\x04R\x0fthroughRevision\x12\x1b\n" +
-	"\tdevice_id\x18\x05 \x01(\tR\bdeviceId\x12)\n" +
-	"\x10suppress_receipt\x18\x06 \x01(\bR\x0fsuppressReceipt\x123\n" +
-	"\n" +
-	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestIdB\x0e\n" +
-	"\fconversation\"\x8d\x01\n" +
-	"\x10MarkReadResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
-	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount*t\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken*t\n" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +
@@ -1149,7 +939,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12[\n" +
 	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
+	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
 
 var (
 	file_kvraft_v1_history_proto_rawDescOnce sync.Once
@@ -1164,7 +954,7 @@ func file_kvraft_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_kvraft_v1_history_proto_goTypes = []any{
 	(HistoryDirection)(0),             // 0: kvraft.v1.HistoryDirection
 	(*HistoryEntry)(nil),              // 1: kvraft.v1.HistoryEntry
@@ -1176,44 +966,41 @@ var file_kvraft_v1_history_proto_goTypes = []any{
 	(*GetConversationResponse)(nil),   // 7: kvraft.v1.GetConversationResponse
 	(*ListHistoryRequest)(nil),        // 8: kvraft.v1.ListHistoryRequest
 	(*ListHistoryResponse)(nil),       // 9: kvraft.v1.ListHistoryResponse
-	(*MarkReadRequest)(nil),           // 10: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),          // 11: kvraft.v1.MarkReadResponse
-	(*Message)(nil),                   // 12: kvraft.v1.Message
-	(*timestamppb.Timestamp)(nil),     // 13: google.protobuf.Timestamp
-	(Consistency)(0),                  // 14: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),            // 15: kvraft.v1.ResponseHeader
-	(*RequestId)(nil),                 // 16: kvraft.v1.RequestId
+	(*Message)(nil),                   // 10: kvraft.v1.Message
+	(*timestamppb.Timestamp)(nil),     // 11: google.protobuf.Timestamp
+	(Consistency)(0),                  // 12: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),            // 13: kvraft.v1.ResponseHeader
+	(*MarkReadRequest)(nil),           // 14: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),          // 15: kvraft.v1.MarkReadResponse
 }
 var file_kvraft_v1_history_proto_depIdxs = []int32{
-	12, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
-	13, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
+	10, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
+	11, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
 	1,  // 2: kvraft.v1.Conversation.last_entry:type_name -> kvraft.v1.HistoryEntry
-	14, // 3: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
-	15, // 4: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 3: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
+	13, // 4: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 5: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
-	14, // 6: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
-	15, // 7: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 6: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
+	13, // 7: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 8: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
 	3,  // 9: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
 	0,  // 10: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
-	14, // 11: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
-	15, // 12: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 11: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
+	13, // 12: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 13: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
-	16, // 14: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	15, // 15: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	4,  // 16: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
-	6,  // 17: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
-	8,  // 18: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
-	10, // 19: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
-	5,  // 20: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
-	7,  // 21: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
-	9,  // 22: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
-	11, // 23: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
-	20, // [20:24] is the sub-list for method output_type
-	16, // [16:20] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	4,  // 14: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
+	6,  // 15: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
+	8,  // 16: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
+	14, // 17: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
+	5,  // 18: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
+	7,  // 19: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
+	9,  // 20: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
+	15, // 21: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
+	18, // [18:22] is the sub-list for method output_type
+	14, // [14:18] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_history_proto_init() }
@@ -1236,17 +1023,13 @@ func file_kvraft_v1_history_proto_init() {
 		(*ListHistoryRequest_PeerId)(nil),
 		(*ListHistoryRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[9].OneofWrappers = []any{
-		(*MarkReadRequest_PeerId)(nil),
-		(*MarkReadRequest_GroupId)(nil),
-	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_history_proto_rawDesc), len(file_kvraft_v1_history_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -13,7 +13,6 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
-	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -25,156 +24,6 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
-
-// A change to a reservation.
-type UpdateUploadCommand_Step int32
-
-const (
-	// Invalid: a step is required.
-	UpdateUploadCommand_STEP_UNSPECIFIED UpdateUploadCommand_Step = 0
-	// Extends the reservation.
-	UpdateUploadCommand_STEP_RENEW UpdateUploadCommand_Step = 1
-	// Makes the file readable.
-	UpdateUploadCommand_STEP_COMMIT UpdateUploadCommand_Step = 2
-	// Releases the reservation. A committed file is not affected.
-	UpdateUploadCommand_STEP_ABORT UpdateUploadCommand_Step = 3
-)
-
-// Enum value maps for UpdateUploadCommand_Step.
-var (
-	UpdateUploadCommand_Step_name = map[int32]string{
-		0: "STEP_UNSPECIFIED",
-		1: "STEP_RENEW",
-		2: "STEP_COMMIT",
-		3: "STEP_ABORT",
-	}
-	UpdateUploadCommand_Step_value = map[string]int32{
-		"STEP_UNSPECIFIED": 0,
-		"STEP_RENEW":       1,
-		"STEP_COMMIT":      2,
-		"STEP_ABORT":       3,
-	}
-)
-
-func (x UpdateUploadCommand_Step) Enum() *UpdateUploadCommand_Step {
-	p := new(UpdateUploadCommand_Step)
-	*p = x
-	return p
-}
-
-func (x UpdateUploadCommand_Step) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (UpdateUploadCommand_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_media_proto_enumTypes[0].Descriptor()
-}
-
-func (UpdateUploadCommand_Step) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_media_proto_enumTypes[0]
-}
-
-func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use UpdateUploadCommand_Step.Descriptor instead.
-func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{15, 0}
-}
-
-// Metadata of a stored file.
-type Media struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the owner, who uploaded the file.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the file, unique per owner.
-	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
-	// Reference to put in `Message.media`. Its URI is `kvraft://media/USER_ID/MEDIA_ID`, in which
-	// every byte of the user ID except ASCII letters, digits and `-._~` is percent-encoded.
-	Ref *MediaRef `protobuf:"bytes,3,opt,name=ref,proto3" json:"ref,omitempty"`
-	// Time at which the upload completed, in replicated time.
-	CreateTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// Time at which the file will be deleted, or unset if it does not expire. Until a message
-	// references the file, this is at most 24 hours after the upload by default.
-	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// Number of messages that reference the file. Shown only to the owner and the application.
-	References    uint32 `protobuf:"varint,6,opt,name=references,proto3" json:"references,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Media) Reset() {
-	*x = Media{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Media) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Media) ProtoMessage() {}
-
-func (x *Media) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Media.ProtoReflect.Descriptor instead.
-func (*Media) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *Media) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *Media) GetMediaId() string {
-	if x != nil {
-		return x.MediaId
-	}
-	return ""
-}
-
-func (x *Media) GetRef() *MediaRef {
-	if x != nil {
-		return x.Ref
-	}
-	return nil
-}
-
-func (x *Media) GetCreateTime() *timestamppb.Timestamp {
-	if x != nil {
-		return x.CreateTime
-	}
-	return nil
-}
-
-func (x *Media) GetExpireTime() *timestamppb.Timestamp {
-	if x != nil {
-		return x.ExpireTime
-	}
-	return nil
-}
-
-func (x *Media) GetReferences() uint32 {
-	if x != nil {
-		return x.References
-	}
-	return 0
-}
 
 // One part of an upload. Fields other than `data` are read from the first request only.
 type UploadMediaRequest struct {
@@ -203,7 +52,7 @@ type UploadMediaRequest struct {
 
 func (x *UploadMediaRequest) Reset() {
 	*x = UploadMediaRequest{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[1]
+	mi := &file_kvraft_v1_media_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -215,7 +64,7 @@ func (x *UploadMediaRequest) String() string {
 func (*UploadMediaRequest) ProtoMessage() {}
 
 func (x *UploadMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[1]
+	mi := &file_kvraft_v1_media_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -228,7 +77,7 @@ func (x *UploadMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadMediaRequest.ProtoReflect.Descriptor instead.
 func (*UploadMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{1}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *UploadMediaRequest) GetUserId() string {
@@ -295,7 +144,7 @@ type UploadMediaResponse struct {
 
 func (x *UploadMediaResponse) Reset() {
 	*x = UploadMediaResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[2]
+	mi := &file_kvraft_v1_media_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +156,7 @@ func (x *UploadMediaResponse) String() string {
 func (*UploadMediaResponse) ProtoMessage() {}
 
 func (x *UploadMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[2]
+	mi := &file_kvraft_v1_media_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +169,7 @@ func (x *UploadMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadMediaResponse.ProtoReflect.Descriptor instead.
 func (*UploadMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *UploadMediaResponse) GetHeader() *ResponseHeader {
@@ -368,7 +217,7 @@ type DownloadMediaRequest struct {
 
 func (x *DownloadMediaRequest) Reset() {
 	*x = DownloadMediaRequest{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[3]
+	mi := &file_kvraft_v1_media_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +229,7 @@ func (x *DownloadMediaRequest) String() string {
 func (*DownloadMediaRequest) ProtoMessage() {}
 
 func (x *DownloadMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[3]
+	mi := &file_kvraft_v1_media_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +242,7 @@ func (x *DownloadMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownloadMediaRequest.ProtoReflect.Descriptor instead.
 func (*DownloadMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *DownloadMediaRequest) GetUserId() string {
@@ -460,7 +309,7 @@ type DownloadMediaResponse struct {
 
 func (x *DownloadMediaResponse) Reset() {
 	*x = DownloadMediaResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[4]
+	mi := &file_kvraft_v1_media_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -472,7 +321,7 @@ func (x *DownloadMediaResponse) String() string {
 func (*DownloadMediaResponse) ProtoMessage() {}
 
 func (x *DownloadMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[4]
+	mi := &file_kvraft_v1_media_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -485,7 +334,7 @@ func (x *DownloadMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownloadMediaResponse.ProtoReflect.Descriptor instead.
 func (*DownloadMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *DownloadMediaResponse) GetHeader() *ResponseHeader {
@@ -529,7 +378,7 @@ type GetMediaRequest struct {
 
 func (x *GetMediaRequest) Reset() {
 	*x = GetMediaRequest{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[5]
+	mi := &file_kvraft_v1_media_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -541,7 +390,7 @@ func (x *GetMediaRequest) String() string {
 func (*GetMediaRequest) ProtoMessage() {}
 
 func (x *GetMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[5]
+	mi := &file_kvraft_v1_media_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -554,7 +403,7 @@ func (x *GetMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediaRequest.ProtoReflect.Descriptor instead.
 func (*GetMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetMediaRequest) GetUserId() string {
@@ -605,7 +454,7 @@ type GetMediaResponse struct {
 
 func (x *GetMediaResponse) Reset() {
 	*x = GetMediaResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[6]
+	mi := &file_kvraft_v1_media_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -617,7 +466,7 @@ func (x *GetMediaResponse) String() string {
 func (*GetMediaResponse) ProtoMessage() {}
 
 func (x *GetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[6]
+	mi := &file_kvraft_v1_media_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -630,7 +479,7 @@ func (x *GetMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediaResponse.ProtoReflect.Descriptor instead.
 func (*GetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetMediaResponse) GetHeader() *ResponseHeader {
@@ -666,7 +515,7 @@ type ListMediaRequest struct {
 
 func (x *ListMediaRequest) Reset() {
 	*x = ListMediaRequest{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[7]
+	mi := &file_kvraft_v1_media_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +527,7 @@ func (x *ListMediaRequest) String() string {
 func (*ListMediaRequest) ProtoMessage() {}
 
 func (x *ListMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[7]
+	mi := &file_kvraft_v1_media_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +540,7 @@ func (x *ListMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMediaRequest.ProtoReflect.Descriptor instead.
 func (*ListMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListMediaRequest) GetUserId() string {
@@ -750,7 +599,7 @@ type ListMediaResponse struct {
 
 func (x *ListMediaResponse) Reset() {
 	*x = ListMediaResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[8]
+	mi := &file_kvraft_v1_media_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -762,7 +611,7 @@ func (x *ListMediaResponse) String() string {
 func (*ListMediaResponse) ProtoMessage() {}
 
 func (x *ListMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[8]
+	mi := &file_kvraft_v1_media_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -775,7 +624,7 @@ func (x *ListMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMediaResponse.ProtoReflect.Descriptor instead.
 func (*ListMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListMediaResponse) GetHeader() *ResponseHeader {
@@ -820,125 +669,6 @@ func (x *ListMediaResponse) GetQuotaBytes() uint64 {
 	return 0
 }
 
-// Request for DeleteMedia.
-type DeleteMediaRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the file's owner.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the file or unfinished upload.
-	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeleteMediaRequest) Reset() {
-	*x = DeleteMediaRequest{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeleteMediaRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeleteMediaRequest) ProtoMessage() {}
-
-func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeleteMediaRequest.ProtoReflect.Descriptor instead.
-func (*DeleteMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *DeleteMediaRequest) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *DeleteMediaRequest) GetMediaId() string {
-	if x != nil {
-		return x.MediaId
-	}
-	return ""
-}
-
-func (x *DeleteMediaRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from DeleteMedia.
-type DeleteMediaResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the write, or the current revision if nothing changed.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Whether the file existed.
-	Deleted       bool `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeleteMediaResponse) Reset() {
-	*x = DeleteMediaResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeleteMediaResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeleteMediaResponse) ProtoMessage() {}
-
-func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeleteMediaResponse.ProtoReflect.Descriptor instead.
-func (*DeleteMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *DeleteMediaResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *DeleteMediaResponse) GetDeleted() bool {
-	if x != nil {
-		return x.Deleted
-	}
-	return false
-}
-
 // Request for AdoptMediaStore.
 type AdoptMediaStoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -951,7 +681,7 @@ type AdoptMediaStoreRequest struct {
 
 func (x *AdoptMediaStoreRequest) Reset() {
 	*x = AdoptMediaStoreRequest{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[11]
+	mi := &file_kvraft_v1_media_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -963,7 +693,7 @@ func (x *AdoptMediaStoreRequest) String() string {
 func (*AdoptMediaStoreRequest) ProtoMessage() {}
 
 func (x *AdoptMediaStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[11]
+	mi := &file_kvraft_v1_media_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -976,7 +706,7 @@ func (x *AdoptMediaStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptMediaStoreRequest.ProtoReflect.Descriptor instead.
 func (*AdoptMediaStoreRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AdoptMediaStoreRequest) GetDeleteUnknown() bool {
@@ -999,7 +729,7 @@ type AdoptMediaStoreResponse struct {
 
 func (x *AdoptMediaStoreResponse) Reset() {
 	*x = AdoptMediaStoreResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[12]
+	mi := &file_kvraft_v1_media_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +741,7 @@ func (x *AdoptMediaStoreResponse) String() string {
 func (*AdoptMediaStoreResponse) ProtoMessage() {}
 
 func (x *AdoptMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[12]
+	mi := &file_kvraft_v1_media_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +754,7 @@ func (x *AdoptMediaStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptMediaStoreResponse.ProtoReflect.Descriptor instead.
 func (*AdoptMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AdoptMediaStoreResponse) GetHeader() *ResponseHeader {
@@ -1041,500 +771,11 @@ func (x *AdoptMediaStoreResponse) GetDeletedFiles() uint64 {
 	return 0
 }
 
-// Internal: reserves quota for an upload, before any content is stored. It carries the limits of
-// the proposing node, so that every node applies the same ones.
-type ReserveMediaCommand struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the owner.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the file.
-	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
-	// Random name of the content in the object store, 16 bytes.
-	ObjectName []byte `protobuf:"bytes,3,opt,name=object_name,json=objectName,proto3" json:"object_name,omitempty"`
-	// MIME type of the file.
-	MimeType string `protobuf:"bytes,4,opt,name=mime_type,json=mimeType,proto3" json:"mime_type,omitempty"`
-	// Size of the file in bytes.
-	SizeBytes uint64 `protobuf:"varint,5,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
-	// SHA-256 of the file.
-	Sha256 []byte `protobuf:"bytes,6,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	// Quota per user in bytes (0: no quota).
-	QuotaBytes uint64 `protobuf:"varint,7,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
-	// Milliseconds until the reservation expires.
-	TimeoutMs     uint64 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReserveMediaCommand) Reset() {
-	*x = ReserveMediaCommand{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReserveMediaCommand) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReserveMediaCommand) ProtoMessage() {}
-
-func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReserveMediaCommand.ProtoReflect.Descriptor instead.
-func (*ReserveMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *ReserveMediaCommand) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *ReserveMediaCommand) GetMediaId() string {
-	if x != nil {
-		return x.MediaId
-	}
-	return ""
-}
-
-func (x *ReserveMediaCommand) GetObjectName() []byte {
-	if x != nil {
-		return x.ObjectName
-	}
-	return nil
-}
-
-func (x *ReserveMediaCommand) GetMimeType() string {
-	if x != nil {
-		return x.MimeType
-	}
-	return ""
-}
-
-func (x *ReserveMediaCommand) GetSizeBytes() uint64 {
-	if x != nil {
-		return x.SizeBytes
-	}
-	return 0
-}
-
-func (x *ReserveMediaCommand) GetSha256() []byte {
-	if x != nil {
-		return x.Sha256
-	}
-	return nil
-}
-
-func (x *ReserveMediaCommand) GetQuotaBytes() uint64 {
-	if x != nil {
-		return x.QuotaBytes
-	}
-	return 0
-}
-
-func (x *ReserveMediaCommand) GetTimeoutMs() uint64 {
-	if x != nil {
-		return x.TimeoutMs
-	}
-	return 0
-}
-
-// Internal: result of ReserveMediaCommand.
-type ReserveMediaResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The file, if it is already stored. Nothing was reserved then.
-	Media         *Media `protobuf:"bytes,1,opt,name=media,proto3" json:"media,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReserveMediaResponse) Reset() {
-	*x = ReserveMediaResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[14]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReserveMediaResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReserveMediaResponse) ProtoMessage() {}
-
-func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[14]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReserveMediaResponse.ProtoReflect.Descriptor instead.
-func (*ReserveMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *ReserveMediaResponse) GetMedia() *Media {
-	if x != nil {
-		return x.Media
-	}
-	return nil
-}
-
-// Internal: renews, commits or aborts a reservation.
-type UpdateUploadCommand struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the owner.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the file.
-	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
-	// Object name of the reservation.
-	ObjectName []byte `protobuf:"bytes,3,opt,name=object_name,json=objectName,proto3" json:"object_name,omitempty"`
-	// Change to apply.
-	Step UpdateUploadCommand_Step `protobuf:"varint,4,opt,name=step,proto3,enum=kvraft.v1.UpdateUploadCommand_Step" json:"step,omitempty"`
-	// Milliseconds until a renewed reservation expires, or a committed file that no message
-	// references.
-	TimeoutMs uint64 `protobuf:"varint,5,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	// Lifetime of a committed file in milliseconds (0: unlimited).
-	LifetimeMs    uint64 `protobuf:"varint,6,opt,name=lifetime_ms,json=lifetimeMs,proto3" json:"lifetime_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateUploadCommand) Reset() {
-	*x = UpdateUploadCommand{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateUploadCommand) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateUploadCommand) ProtoMessage() {}
-
-func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateUploadCommand.ProtoReflect.Descriptor instead.
-func (*UpdateUploadCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{15}
-}
-
-func (x *UpdateUploadCommand) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *UpdateUploadCommand) GetMediaId() string {
-	if x != nil {
-		return x.MediaId
-	}
-	return ""
-}
-
-func (x *UpdateUploadCommand) GetObjectName() []byte {
-	if x != nil {
-		return x.ObjectName
-	}
-	return nil
-}
-
-func (x *UpdateUploadCommand) GetStep() UpdateUploadCommand_Step {
-	if x != nil {
-		return x.Step
-	}
-	return UpdateUploadCommand_STEP_UNSPECIFIED
-}
-
-func (x *UpdateUploadCommand) GetTimeoutMs() uint64 {
-	if x != nil {
-		return x.TimeoutMs
-	}
-	return 0
-}
-
-func (x *UpdateUploadCommand) GetLifetimeMs() uint64 {
-	if x != nil {
-		return x.LifetimeMs
-	}
-	return 0
-}
-
-// Internal: result of UpdateUploadCommand.
-type UpdateUploadResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The file, if it is committed.
-	Media         *Media `protobuf:"bytes,1,opt,name=media,proto3" json:"media,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateUploadResponse) Reset() {
-	*x = UpdateUploadResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[16]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateUploadResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateUploadResponse) ProtoMessage() {}
-
-func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[16]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateUploadResponse.ProtoReflect.Descriptor instead.
-func (*UpdateUploadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *UpdateUploadResponse) GetMedia() *Media {
-	if x != nil {
-		return x.Media
-	}
-	return nil
-}
-
-// Internal: records the identity of the cluster's object store.
-type BindMediaStoreCommand struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Random ID of the store, 16 bytes. Ignored if one is recorded.
-	StoreId []byte `protobuf:"bytes,1,opt,name=store_id,json=storeId,proto3" json:"store_id,omitempty"`
-	// Random content of the store's ownership marker, 16 bytes.
-	Marker []byte `protobuf:"bytes,2,opt,name=marker,proto3" json:"marker,omitempty"`
-	// Whether to replace the recorded marker of the same store.
-	Adopt         bool `protobuf:"varint,3,opt,name=adopt,proto3" json:"adopt,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BindMediaStoreCommand) Reset() {
-	*x = BindMediaStoreCommand{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[17]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BindMediaStoreCommand) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BindMediaStoreCommand) ProtoMessage() {}
-
-func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[17]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BindMediaStoreCommand.ProtoReflect.Descriptor instead.
-func (*BindMediaStoreCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{17}
-}
-
-func (x *BindMediaStoreCommand) GetStoreId() []byte {
-	if x != nil {
-		return x.StoreId
-	}
-	return nil
-}
-
-func (x *BindMediaStoreCommand) GetMarker() []byte {
-	if x != nil {
-		return x.Marker
-	}
-	return nil
-}
-
-func (x *BindMediaStoreCommand) GetAdopt() bool {
-	if x != nil {
-		return x.Adopt
-	}
-	return false
-}
-
-// Internal: empty result of BindMediaStoreCommand.
-type BindMediaStoreResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BindMediaStoreResponse) Reset() {
-	*x = BindMediaStoreResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[18]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BindMediaStoreResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BindMediaStoreResponse) ProtoMessage() {}
-
-func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[18]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BindMediaStoreResponse.ProtoReflect.Descriptor instead.
-func (*BindMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{18}
-}
-
-// Internal: removes objects from the garbage list after their deletion from the store.
-type ForgetMediaCommand struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Keys of up to 1,000 entries of the garbage list.
-	Entries       [][]byte `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ForgetMediaCommand) Reset() {
-	*x = ForgetMediaCommand{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[19]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ForgetMediaCommand) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ForgetMediaCommand) ProtoMessage() {}
-
-func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[19]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ForgetMediaCommand.ProtoReflect.Descriptor instead.
-func (*ForgetMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{19}
-}
-
-func (x *ForgetMediaCommand) GetEntries() [][]byte {
-	if x != nil {
-		return x.Entries
-	}
-	return nil
-}
-
-// Internal: empty result of ForgetMediaCommand.
-type ForgetMediaResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ForgetMediaResponse) Reset() {
-	*x = ForgetMediaResponse{}
-	mi := &file_kvraft_v1_media_proto_msgTypes[20]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ForgetMediaResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ForgetMediaResponse) ProtoMessage() {}
-
-func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_media_proto_msgTypes[20]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ForgetMediaResponse.ProtoReflect.Descriptor instead.
-func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_media_proto_rawDescGZIP(), []int{20}
-}
-
 var File_kvraft_v1_media_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xfc\x01\n" +
-	"\x05Media\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
-	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12%\n" +
-	"\x03ref\x18\x03 \x01(\v2\x13.kvraft.v1.MediaRefR\x03ref\x12;\n" +
-	"\vcreate_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"createTime\x12;\n" +
-	"\vexpire_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTime\x12\x1e\n" +
-	"\n" +
-	"references\x18\x06 \x01(\rR\n" +
-	"references\"\xdd\x01\n" +
+	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xdd\x01\n" +
 	"\x12UploadMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1b\n" +
@@ -1585,62 +826,12 @@ const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\n" +
 	"used_files\x18\x05 \x01(\rR\tusedFiles\x12\x1f\n" +
 	"\vquota_bytes\x18\x06 \x01(\x04R\n" +
-	"quotaBytes\"}\n" +
-	"\x12DeleteMediaRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
-	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x123\n" +
-	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"b\n" +
-	"\x13DeleteMediaResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"?\n" +
+	"quotaBytes\"?\n" +
 	"\x16AdoptMediaStoreRequest\x12%\n" +
 	"\x0edelete_unknown\x18\x01 \x01(\bR\rdeleteUnknown\"q\n" +
 	"\x17AdoptMediaStoreResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
-	"\rdeleted_files\x18\x02 \x01(\x04R\fdeletedFiles\"\xfe\x01\n" +
-	"\x13ReserveMediaCommand\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
-	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1f\n" +
-	"\vobject_name\x18\x03 \x01(\fR\n" +
-	"objectName\x12\x1b\n" +
-	"\tmime_type\x18\x04 \x01(\tR\bmimeType\x12\x1d\n" +
-	"\n" +
-	"size_bytes\x18\x05 \x01(\x04R\tsizeBytes\x12\x16\n" +
-	"\x06sha256\x18\x06 \x01(\fR\x06sha256\x12\x1f\n" +
-	"\vquota_bytes\x18\a \x01(\x04R\n" +
-	"quotaBytes\x12\x1d\n" +
-	"\n" +
-	"timeout_ms\x18\b \x01(\x04R\ttimeoutMs\">\n" +
-	"\x14ReserveMediaResponse\x12&\n" +
-	"\x05media\x18\x01 \x01(\v2\x10.kvraft.v1.MediaR\x05media\"\xb2\x02\n" +
-	"\x13UpdateUploadCommand\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
-	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1f\n" +
-	"\vobject_name\x18\x03 \x01(\fR\n" +
-	"objectName\x127\n" +
-	"\x04step\x18\x04 \x01(\x0e2#.kvraft.v1.UpdateUploadCommand.StepR\x04step\x12\x1d\n" +
-	"\n" +
-	"timeout_ms\x18\x05 \x01(\x04R\ttimeoutMs\x12\x1f\n" +
-	"\vlifetime_ms\x18\x06 \x01(\x04R\n" +
-	"lifetimeMs\"M\n" +
-	"\x04Step\x12\x14\n" +
-	"\x10STEP_UNSPECIFIED\x10\x00\x12\x0e\n" +
-	"\n" +
-	"STEP_RENEW\x10\x01\x12\x0f\n" +
-	"\vSTEP_COMMIT\x10\x02\x12\x0e\n" +
-	"\n" +
-	"STEP_ABORT\x10\x03\">\n" +
-	"\x14UpdateUploadResponse\x12&\n" +
-	"\x05media\x18\x01 \x01(\v2\x10.kvraft.v1.MediaR\x05media\"`\n" +
-	"\x15BindMediaStoreCommand\x12\x19\n" +
-	"\bstore_id\x18\x01 \x01(\fR\astoreId\x12\x16\n" +
-	"\x06marker\x18\x02 \x01(\fR\x06marker\x12\x14\n" +
-	"\x05adopt\x18\x03 \x01(\bR\x05adopt\"\x18\n" +
-	"\x16BindMediaStoreResponse\".\n" +
-	"\x12ForgetMediaCommand\x12\x18\n" +
-	"\aentries\x18\x01 \x03(\fR\aentries\"\x15\n" +
-	"\x13ForgetMediaResponse2\x82\x05\n" +
+	"\rdeleted_files\x18\x02 \x01(\x04R\fdeletedFiles2\x82\x05\n" +
 	"\fMediaService\x12f\n" +
 	"\vUploadMedia\x12\x1d.kvraft.v1.UploadMediaRequest\x1a\x1e.kvraft.v1.UploadMediaResponse\"\x16\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02(\x01\x12u\n" +
@@ -1653,7 +844,7 @@ const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\vDeleteMedia\x12\x1d.kvraft.v1.DeleteMediaRequest\x1a\x1e.kvraft.v1.DeleteMediaResponse\"\x16\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x02(\x02\x90\x02\x02\x12i\n" +
 	"\x0fAdoptMediaStore\x12!.kvraft.v1.AdoptMediaStoreRequest\x1a\".kvraft.v1.AdoptMediaStoreResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
+	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
 
 var (
 	file_kvraft_v1_media_proto_rawDescOnce sync.Once
@@ -1667,77 +858,56 @@ func file_kvraft_v1_media_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_media_proto_rawDescData
 }
 
-var file_kvraft_v1_media_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_media_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_kvraft_v1_media_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_kvraft_v1_media_proto_goTypes = []any{
-	(UpdateUploadCommand_Step)(0),   // 0: kvraft.v1.UpdateUploadCommand.Step
-	(*Media)(nil),                   // 1: kvraft.v1.Media
-	(*UploadMediaRequest)(nil),      // 2: kvraft.v1.UploadMediaRequest
-	(*UploadMediaResponse)(nil),     // 3: kvraft.v1.UploadMediaResponse
-	(*DownloadMediaRequest)(nil),    // 4: kvraft.v1.DownloadMediaRequest
-	(*DownloadMediaResponse)(nil),   // 5: kvraft.v1.DownloadMediaResponse
-	(*GetMediaRequest)(nil),         // 6: kvraft.v1.GetMediaRequest
-	(*GetMediaResponse)(nil),        // 7: kvraft.v1.GetMediaResponse
-	(*ListMediaRequest)(nil),        // 8: kvraft.v1.ListMediaRequest
-	(*ListMediaResponse)(nil),       // 9: kvraft.v1.ListMediaResponse
-	(*DeleteMediaRequest)(nil),      // 10: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),     // 11: kvraft.v1.DeleteMediaResponse
-	(*AdoptMediaStoreRequest)(nil),  // 12: kvraft.v1.AdoptMediaStoreRequest
-	(*AdoptMediaStoreResponse)(nil), // 13: kvraft.v1.AdoptMediaStoreResponse
-	(*ReserveMediaCommand)(nil),     // 14: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),    // 15: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),     // 16: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),    // 17: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),   // 18: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),  // 19: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),      // 20: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),     // 21: kvraft.v1.ForgetMediaResponse
-	(*MediaRef)(nil),                // 22: kvraft.v1.MediaRef
-	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 24: google.protobuf.Duration
-	(*ResponseHeader)(nil),          // 25: kvraft.v1.ResponseHeader
-	(Consistency)(0),                // 26: kvraft.v1.Consistency
-	(*RequestId)(nil),               // 27: kvraft.v1.RequestId
+	(*UploadMediaRequest)(nil),      // 0: kvraft.v1.UploadMediaRequest
+	(*UploadMediaResponse)(nil),     // 1: kvraft.v1.UploadMediaResponse
+	(*DownloadMediaRequest)(nil),    // 2: kvraft.v1.DownloadMediaRequest
+	(*DownloadMediaResponse)(nil),   // 3: kvraft.v1.DownloadMediaResponse
+	(*GetMediaRequest)(nil),         // 4: kvraft.v1.GetMediaRequest
+	(*GetMediaResponse)(nil),        // 5: kvraft.v1.GetMediaResponse
+	(*ListMediaRequest)(nil),        // 6: kvraft.v1.ListMediaRequest
+	(*ListMediaResponse)(nil),       // 7: kvraft.v1.ListMediaResponse
+	(*AdoptMediaStoreRequest)(nil),  // 8: kvraft.v1.AdoptMediaStoreRequest
+	(*AdoptMediaStoreResponse)(nil), // 9: kvraft.v1.AdoptMediaStoreResponse
+	(*durationpb.Duration)(nil),     // 10: google.protobuf.Duration
+	(*ResponseHeader)(nil),          // 11: kvraft.v1.ResponseHeader
+	(*Media)(nil),                   // 12: kvraft.v1.Media
+	(Consistency)(0),                // 13: kvraft.v1.Consistency
+	(*DeleteMediaRequest)(nil),      // 14: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),     // 15: kvraft.v1.DeleteMediaResponse
 }
 var file_kvraft_v1_media_proto_depIdxs = []int32{
-	22, // 0: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	23, // 1: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	23, // 2: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	24, // 3: kvraft.v1.UploadMediaRequest.ttl:type_name -> google.protobuf.Duration
-	25, // 4: kvraft.v1.UploadMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 5: kvraft.v1.UploadMediaResponse.media:type_name -> kvraft.v1.Media
-	26, // 6: kvraft.v1.DownloadMediaRequest.consistency:type_name -> kvraft.v1.Consistency
-	25, // 7: kvraft.v1.DownloadMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 8: kvraft.v1.DownloadMediaResponse.media:type_name -> kvraft.v1.Media
-	26, // 9: kvraft.v1.GetMediaRequest.consistency:type_name -> kvraft.v1.Consistency
-	25, // 10: kvraft.v1.GetMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 11: kvraft.v1.GetMediaResponse.media:type_name -> kvraft.v1.Media
-	26, // 12: kvraft.v1.ListMediaRequest.consistency:type_name -> kvraft.v1.Consistency
-	25, // 13: kvraft.v1.ListMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 14: kvraft.v1.ListMediaResponse.media:type_name -> kvraft.v1.Media
-	27, // 15: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	25, // 16: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 17: kvraft.v1.AdoptMediaStoreResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 18: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	0,  // 19: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	1,  // 20: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	2,  // 21: kvraft.v1.MediaService.UploadMedia:input_type -> kvraft.v1.UploadMediaRequest
-	4,  // 22: kvraft.v1.MediaService.DownloadMedia:input_type -> kvraft.v1.DownloadMediaRequest
-	6,  // 23: kvraft.v1.MediaService.GetMedia:input_type -> kvraft.v1.GetMediaRequest
-	8,  // 24: kvraft.v1.MediaService.ListMedia:input_type -> kvraft.v1.ListMediaRequest
-	10, // 25: kvraft.v1.MediaService.DeleteMedia:input_type -> kvraft.v1.DeleteMediaRequest
-	12, // 26: kvraft.v1.MediaService.AdoptMediaStore:input_type -> kvraft.v1.AdoptMediaStoreRequest
-	3,  // 27: kvraft.v1.MediaService.UploadMedia:output_type -> kvraft.v1.UploadMediaResponse
-	5,  // 28: kvraft.v1.MediaService.DownloadMedia:output_type -> kvraft.v1.DownloadMediaResponse
-	7,  // 29: kvraft.v1.MediaService.GetMedia:output_type -> kvraft.v1.GetMediaResponse
-	9,  // 30: kvraft.v1.MediaService.ListMedia:output_type -> kvraft.v1.ListMediaResponse
-	11, // 31: kvraft.v1.MediaService.DeleteMedia:output_type -> kvraft.v1.DeleteMediaResponse
-	13, // 32: kvraft.v1.MediaService.AdoptMediaStore:output_type -> kvraft.v1.AdoptMediaStoreResponse
-	27, // [27:33] is the sub-list for method output_type
-	21, // [21:27] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	10, // 0: kvraft.v1.UploadMediaRequest.ttl:type_name -> google.protobuf.Duration
+	11, // 1: kvraft.v1.UploadMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 2: kvraft.v1.UploadMediaResponse.media:type_name -> kvraft.v1.Media
+	13, // 3: kvraft.v1.DownloadMediaRequest.consistency:type_name -> kvraft.v1.Consistency
+	11, // 4: kvraft.v1.DownloadMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 5: kvraft.v1.DownloadMediaResponse.media:type_name -> kvraft.v1.Media
+	13, // 6: kvraft.v1.GetMediaRequest.consistency:type_name -> kvraft.v1.Consistency
+	11, // 7: kvraft.v1.GetMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 8: kvraft.v1.GetMediaResponse.media:type_name -> kvraft.v1.Media
+	13, // 9: kvraft.v1.ListMediaRequest.consistency:type_name -> kvraft.v1.Consistency
+	11, // 10: kvraft.v1.ListMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 11: kvraft.v1.ListMediaResponse.media:type_name -> kvraft.v1.Media
+	11, // 12: kvraft.v1.AdoptMediaStoreResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 13: kvraft.v1.MediaService.UploadMedia:input_type -> kvraft.v1.UploadMediaRequest
+	2,  // 14: kvraft.v1.MediaService.DownloadMedia:input_type -> kvraft.v1.DownloadMediaRequest
+	4,  // 15: kvraft.v1.MediaService.GetMedia:input_type -> kvraft.v1.GetMediaRequest
+	6,  // 16: kvraft.v1.MediaService.ListMedia:input_type -> kvraft.v1.ListMediaRequest
+	14, // 17: kvraft.v1.MediaService.DeleteMedia:input_type -> kvraft.v1.DeleteMediaRequest
+	8,  // 18: kvraft.v1.MediaService.AdoptMediaStore:input_type -> kvraft.v1.AdoptMediaStoreRequest
+	1,  // 19: kvraft.v1.MediaService.UploadMedia:output_type -> kvraft.v1.UploadMediaResponse
+	3,  // 20: kvraft.v1.MediaService.DownloadMedia:output_type -> kvraft.v1.DownloadMediaResponse
+	5,  // 21: kvraft.v1.MediaService.GetMedia:output_type -> kvraft.v1.GetMediaResponse
+	7,  // 22: kvraft.v1.MediaService.ListMedia:output_type -> kvraft.v1.ListMediaResponse
+	15, // 23: kvraft.v1.MediaService.DeleteMedia:output_type -> kvraft.v1.DeleteMediaResponse
+	9,  // 24: kvraft.v1.MediaService.AdoptMediaStore:output_type -> kvraft.v1.AdoptMediaStoreResponse
+	19, // [19:25] is the sub-list for method output_type
+	13, // [13:19] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_media_proto_init() }
@@ -1753,14 +923,13 @@ func file_kvraft_v1_media_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_media_proto_rawDesc), len(file_kvraft_v1_media_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   21,
+			NumEnums:      0,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_kvraft_v1_media_proto_goTypes,
 		DependencyIndexes: file_kvraft_v1_media_proto_depIdxs,
-		EnumInfos:         file_kvraft_v1_media_proto_enumTypes,
 		MessageInfos:      file_kvraft_v1_media_proto_msgTypes,
 	}.Build()
 	File_kvraft_v1_media_proto = out.File

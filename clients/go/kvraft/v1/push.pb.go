@@ -16,8 +16,6 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	durationpb "google.golang.org/protobuf/types/known/durationpb"
-	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -29,357 +27,6 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
-
-// What a worker did with an entry.
-type PushOutcome int32
-
-const (
-	// Defaults to SENT.
-	PushOutcome_PUSH_OUTCOME_UNSPECIFIED PushOutcome = 0
-	// The notification was sent. The entry is deleted, or returns at once if more messages arrived
-	// during the lease.
-	PushOutcome_PUSH_OUTCOME_SENT PushOutcome = 1
-	// The notification failed. The entry returns after `retry_delay`.
-	PushOutcome_PUSH_OUTCOME_RETRY PushOutcome = 2
-	// The provider rejected the token. The token and the entry are deleted.
-	PushOutcome_PUSH_OUTCOME_TOKEN_INVALID PushOutcome = 3
-)
-
-// Enum value maps for PushOutcome.
-var (
-	PushOutcome_name = map[int32]string{
-		0: "PUSH_OUTCOME_UNSPECIFIED",
-		1: "PUSH_OUTCOME_SENT",
-		2: "PUSH_OUTCOME_RETRY",
-		3: "PUSH_OUTCOME_TOKEN_INVALID",
-	}
-	PushOutcome_value = map[string]int32{
-		"PUSH_OUTCOME_UNSPECIFIED":   0,
-		"PUSH_OUTCOME_SENT":          1,
-		"PUSH_OUTCOME_RETRY":         2,
-		"PUSH_OUTCOME_TOKEN_INVALID": 3,
-	}
-)
-
-func (x PushOutcome) Enum() *PushOutcome {
-	p := new(PushOutcome)
-	*p = x
-	return p
-}
-
-func (x PushOutcome) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (PushOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_push_proto_enumTypes[0].Descriptor()
-}
-
-func (PushOutcome) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_push_proto_enumTypes[0]
-}
-
-func (x PushOutcome) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use PushOutcome.Descriptor instead.
-func (PushOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{0}
-}
-
-// The address of a device at a push provider.
-type PushToken struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Application-defined name of the provider, such as "apns", at most 32 bytes.
-	Provider string `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"`
-	// The provider's token or subscription, 1 to 4,096 bytes.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PushToken) Reset() {
-	*x = PushToken{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PushToken) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PushToken) ProtoMessage() {}
-
-func (x *PushToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PushToken.ProtoReflect.Descriptor instead.
-func (*PushToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *PushToken) GetProvider() string {
-	if x != nil {
-		return x.Provider
-	}
-	return ""
-}
-
-func (x *PushToken) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
-// Request for SetPushToken.
-type SetPushTokenRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the user.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the device.
-	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// The token.
-	Token *PushToken `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetPushTokenRequest) Reset() {
-	*x = SetPushTokenRequest{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetPushTokenRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetPushTokenRequest) ProtoMessage() {}
-
-func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetPushTokenRequest.ProtoReflect.Descriptor instead.
-func (*SetPushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *SetPushTokenRequest) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *SetPushTokenRequest) GetDeviceId() string {
-	if x != nil {
-		return x.DeviceId
-	}
-	return ""
-}
-
-func (x *SetPushTokenRequest) GetToken() *PushToken {
-	if x != nil {
-		return x.Token
-	}
-	return nil
-}
-
-func (x *SetPushTokenRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from SetPushToken.
-type SetPushTokenResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the write, or the current revision if nothing changed.
-	Header        *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetPushTokenResponse) Reset() {
-	*x = SetPushTokenResponse{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetPushTokenResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetPushTokenResponse) ProtoMessage() {}
-
-func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetPushTokenResponse.ProtoReflect.Descriptor instead.
-func (*SetPushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *SetPushTokenResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-// Request for DeletePushToken.
-type DeletePushTokenRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the user.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the device.
-	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeletePushTokenRequest) Reset() {
-	*x = DeletePushTokenRequest{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeletePushTokenRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeletePushTokenRequest) ProtoMessage() {}
-
-func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeletePushTokenRequest.ProtoReflect.Descriptor instead.
-func (*DeletePushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *DeletePushTokenRequest) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *DeletePushTokenRequest) GetDeviceId() string {
-	if x != nil {
-		return x.DeviceId
-	}
-	return ""
-}
-
-func (x *DeletePushTokenRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from DeletePushToken.
-type DeletePushTokenResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the write, or the current revision if nothing changed.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Whether the device had a token.
-	Deleted       bool `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeletePushTokenResponse) Reset() {
-	*x = DeletePushTokenResponse{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeletePushTokenResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeletePushTokenResponse) ProtoMessage() {}
-
-func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeletePushTokenResponse.ProtoReflect.Descriptor instead.
-func (*DeletePushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *DeletePushTokenResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *DeletePushTokenResponse) GetDeleted() bool {
-	if x != nil {
-		return x.Deleted
-	}
-	return false
-}
 
 // Request for ListPushTokens.
 type ListPushTokensRequest struct {
@@ -398,7 +45,7 @@ type ListPushTokensRequest struct {
 
 func (x *ListPushTokensRequest) Reset() {
 	*x = ListPushTokensRequest{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[5]
+	mi := &file_kvraft_v1_push_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +57,7 @@ func (x *ListPushTokensRequest) String() string {
 func (*ListPushTokensRequest) ProtoMessage() {}
 
 func (x *ListPushTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[5]
+	mi := &file_kvraft_v1_push_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +70,7 @@ func (x *ListPushTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPushTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListPushTokensRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *ListPushTokensRequest) GetUserId() string {
@@ -467,7 +114,7 @@ type ListPushTokensResponse struct {
 
 func (x *ListPushTokensResponse) Reset() {
 	*x = ListPushTokensResponse{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[6]
+	mi := &file_kvraft_v1_push_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -479,7 +126,7 @@ func (x *ListPushTokensResponse) String() string {
 func (*ListPushTokensResponse) ProtoMessage() {}
 
 func (x *ListPushTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[6]
+	mi := &file_kvraft_v1_push_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -492,7 +139,7 @@ func (x *ListPushTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPushTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListPushTokensResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ListPushTokensResponse) GetHeader() *ResponseHeader {
@@ -507,436 +154,6 @@ func (x *ListPushTokensResponse) GetTokens() []*ListPushTokensResponse_DeviceTok
 		return x.Tokens
 	}
 	return nil
-}
-
-// An offline device with waiting messages. It never contains their content.
-type PushEntry struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the user.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the device.
-	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// The device's push token.
-	Token *PushToken `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Identifies this lease of the entry in AcknowledgePushEntries.
-	LeaseRevision uint64 `protobuf:"varint,4,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
-	// Number of messages in the device's queue, including receipts and events.
-	WaitingMessages uint64 `protobuf:"varint,5,opt,name=waiting_messages,json=waitingMessages,proto3" json:"waiting_messages,omitempty"`
-	// How often the entry has been leased, including this time.
-	Attempt uint32 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// Time at which the entry entered the feed, in replicated time.
-	CreateTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// The newest message from another user since the last notification. Unset if only receipts,
-	// events and the user's own messages arrived, which call for a silent notification.
-	Alert         *PushEntry_Alert `protobuf:"bytes,8,opt,name=alert,proto3" json:"alert,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PushEntry) Reset() {
-	*x = PushEntry{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PushEntry) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PushEntry) ProtoMessage() {}
-
-func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
-func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *PushEntry) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *PushEntry) GetDeviceId() string {
-	if x != nil {
-		return x.DeviceId
-	}
-	return ""
-}
-
-func (x *PushEntry) GetToken() *PushToken {
-	if x != nil {
-		return x.Token
-	}
-	return nil
-}
-
-func (x *PushEntry) GetLeaseRevision() uint64 {
-	if x != nil {
-		return x.LeaseRevision
-	}
-	return 0
-}
-
-func (x *PushEntry) GetWaitingMessages() uint64 {
-	if x != nil {
-		return x.WaitingMessages
-	}
-	return 0
-}
-
-func (x *PushEntry) GetAttempt() uint32 {
-	if x != nil {
-		return x.Attempt
-	}
-	return 0
-}
-
-func (x *PushEntry) GetCreateTime() *timestamppb.Timestamp {
-	if x != nil {
-		return x.CreateTime
-	}
-	return nil
-}
-
-func (x *PushEntry) GetAlert() *PushEntry_Alert {
-	if x != nil {
-		return x.Alert
-	}
-	return nil
-}
-
-// Request for LeasePushEntries.
-type LeasePushEntriesRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Maximum entries to lease, 1 to 256 (default 100).
-	MaxEntries uint32 `protobuf:"varint,1,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"`
-	// Duration of the lease, 1 s to 1 hour (default 30 s).
-	LeaseDuration *durationpb.Duration `protobuf:"bytes,2,opt,name=lease_duration,json=leaseDuration,proto3" json:"lease_duration,omitempty"`
-	// Time to wait if no entry is available, at most 60 s (default: no wait). Ignored in a pipeline.
-	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LeasePushEntriesRequest) Reset() {
-	*x = LeasePushEntriesRequest{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LeasePushEntriesRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LeasePushEntriesRequest) ProtoMessage() {}
-
-func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LeasePushEntriesRequest.ProtoReflect.Descriptor instead.
-func (*LeasePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *LeasePushEntriesRequest) GetMaxEntries() uint32 {
-	if x != nil {
-		return x.MaxEntries
-	}
-	return 0
-}
-
-func (x *LeasePushEntriesRequest) GetLeaseDuration() *durationpb.Duration {
-	if x != nil {
-		return x.LeaseDuration
-	}
-	return nil
-}
-
-func (x *LeasePushEntriesRequest) GetWait() *durationpb.Duration {
-	if x != nil {
-		return x.Wait
-	}
-	return nil
-}
-
-func (x *LeasePushEntriesRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from LeasePushEntries.
-type LeasePushEntriesResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the write, or the current revision if nothing changed.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// The leased entries, oldest first.
-	Entries       []*PushEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LeasePushEntriesResponse) Reset() {
-	*x = LeasePushEntriesResponse{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LeasePushEntriesResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LeasePushEntriesResponse) ProtoMessage() {}
-
-func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LeasePushEntriesResponse.ProtoReflect.Descriptor instead.
-func (*LeasePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *LeasePushEntriesResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *LeasePushEntriesResponse) GetEntries() []*PushEntry {
-	if x != nil {
-		return x.Entries
-	}
-	return nil
-}
-
-// The outcome of one leased entry.
-type PushResult struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the user.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// ID of the device.
-	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// `lease_revision` of the entry.
-	LeaseRevision uint64 `protobuf:"varint,3,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
-	// The outcome (default SENT).
-	Outcome PushOutcome `protobuf:"varint,4,opt,name=outcome,proto3,enum=kvraft.v1.PushOutcome" json:"outcome,omitempty"`
-	// With RETRY, the delay before the entry returns, at most 1 hour (default: none).
-	RetryDelay    *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_delay,json=retryDelay,proto3" json:"retry_delay,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PushResult) Reset() {
-	*x = PushResult{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PushResult) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PushResult) ProtoMessage() {}
-
-func (x *PushResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PushResult.ProtoReflect.Descriptor instead.
-func (*PushResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *PushResult) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *PushResult) GetDeviceId() string {
-	if x != nil {
-		return x.DeviceId
-	}
-	return ""
-}
-
-func (x *PushResult) GetLeaseRevision() uint64 {
-	if x != nil {
-		return x.LeaseRevision
-	}
-	return 0
-}
-
-func (x *PushResult) GetOutcome() PushOutcome {
-	if x != nil {
-		return x.Outcome
-	}
-	return PushOutcome_PUSH_OUTCOME_UNSPECIFIED
-}
-
-func (x *PushResult) GetRetryDelay() *durationpb.Duration {
-	if x != nil {
-		return x.RetryDelay
-	}
-	return nil
-}
-
-// Request for AcknowledgePushEntries.
-type AcknowledgePushEntriesRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 256 results.
-	Results []*PushResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AcknowledgePushEntriesRequest) Reset() {
-	*x = AcknowledgePushEntriesRequest{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AcknowledgePushEntriesRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AcknowledgePushEntriesRequest) ProtoMessage() {}
-
-func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AcknowledgePushEntriesRequest.ProtoReflect.Descriptor instead.
-func (*AcknowledgePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *AcknowledgePushEntriesRequest) GetResults() []*PushResult {
-	if x != nil {
-		return x.Results
-	}
-	return nil
-}
-
-func (x *AcknowledgePushEntriesRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from AcknowledgePushEntries.
-type AcknowledgePushEntriesResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the write, or the current revision if nothing changed.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Number of results that matched a current lease.
-	Acknowledged  uint32 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AcknowledgePushEntriesResponse) Reset() {
-	*x = AcknowledgePushEntriesResponse{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AcknowledgePushEntriesResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AcknowledgePushEntriesResponse) ProtoMessage() {}
-
-func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AcknowledgePushEntriesResponse.ProtoReflect.Descriptor instead.
-func (*AcknowledgePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *AcknowledgePushEntriesResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *AcknowledgePushEntriesResponse) GetAcknowledged() uint32 {
-	if x != nil {
-		return x.Acknowledged
-	}
-	return 0
 }
 
 // The token of one device.
@@ -954,7 +171,7 @@ type ListPushTokensResponse_DeviceToken struct {
 
 func (x *ListPushTokensResponse_DeviceToken) Reset() {
 	*x = ListPushTokensResponse_DeviceToken{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[13]
+	mi := &file_kvraft_v1_push_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -966,7 +183,7 @@ func (x *ListPushTokensResponse_DeviceToken) String() string {
 func (*ListPushTokensResponse_DeviceToken) ProtoMessage() {}
 
 func (x *ListPushTokensResponse_DeviceToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[13]
+	mi := &file_kvraft_v1_push_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -979,7 +196,7 @@ func (x *ListPushTokensResponse_DeviceToken) ProtoReflect() protoreflect.Message
 
 // Deprecated: Use ListPushTokensResponse_DeviceToken.ProtoReflect.Descriptor instead.
 func (*ListPushTokensResponse_DeviceToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{6, 0}
+	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{1, 0}
 }
 
 func (x *ListPushTokensResponse_DeviceToken) GetDeviceId() string {
@@ -1003,94 +220,11 @@ func (x *ListPushTokensResponse_DeviceToken) GetPending() bool {
 	return false
 }
 
-// The message to announce.
-type PushEntry_Alert struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the sender.
-	SenderId string `protobuf:"bytes,1,opt,name=sender_id,json=senderId,proto3" json:"sender_id,omitempty"`
-	// ID of the group, or empty for a direct message.
-	GroupId string `protobuf:"bytes,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	// Type of the message content.
-	ContentType   ContentType `protobuf:"varint,3,opt,name=content_type,json=contentType,proto3,enum=kvraft.v1.ContentType" json:"content_type,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PushEntry_Alert) Reset() {
-	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_push_proto_msgTypes[14]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PushEntry_Alert) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PushEntry_Alert) ProtoMessage() {}
-
-func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_push_proto_msgTypes[14]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PushEntry_Alert.ProtoReflect.Descriptor instead.
-func (*PushEntry_Alert) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{7, 0}
-}
-
-func (x *PushEntry_Alert) GetSenderId() string {
-	if x != nil {
-		return x.SenderId
-	}
-	return ""
-}
-
-func (x *PushEntry_Alert) GetGroupId() string {
-	if x != nil {
-		return x.GroupId
-	}
-	return ""
-}
-
-func (x *PushEntry_Alert) GetContentType() ContentType {
-	if x != nil {
-		return x.ContentType
-	}
-	return ContentType_CONTENT_TYPE_UNSPECIFIED
-}
-
 var File_kvraft_v1_push_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_push_proto_rawDesc = "" +
 	"\n" +
-	"\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"=\n" +
-	"\tPushToken\x12\x1a\n" +
-	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xac\x01\n" +
-	"\x13SetPushTokenRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
-	"\x05token\x18\x03 \x01(\v2\x14.kvraft.v1.PushTokenR\x05token\x123\n" +
-	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"I\n" +
-	"\x14SetPushTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\x83\x01\n" +
-	"\x16DeletePushTokenRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
-	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"f\n" +
-	"\x17DeletePushTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xaa\x01\n" +
+	"\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xaa\x01\n" +
 	"\x15ListPushTokensRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +
@@ -1102,51 +236,7 @@ const file_kvraft_v1_push_proto_rawDesc = "" +
 	"\vDeviceToken\x12\x1b\n" +
 	"\tdevice_id\x18\x01 \x01(\tR\bdeviceId\x12*\n" +
 	"\x05token\x18\x02 \x01(\v2\x14.kvraft.v1.PushTokenR\x05token\x12\x18\n" +
-	"\apending\x18\x03 \x01(\bR\apending\"\xc4\x03\n" +
-	"\tPushEntry\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
-	"\x05token\x18\x03 \x01(\v2\x14.kvraft.v1.PushTokenR\x05token\x12%\n" +
-	"\x0elease_revision\x18\x04 \x01(\x04R\rleaseRevision\x12)\n" +
-	"\x10waiting_messages\x18\x05 \x01(\x04R\x0fwaitingMessages\x12\x18\n" +
-	"\aattempt\x18\x06 \x01(\rR\aattempt\x12;\n" +
-	"\vcreate_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"createTime\x120\n" +
-	"\x05alert\x18\b \x01(\v2\x1a.kvraft.v1.PushEntry.AlertR\x05alert\x1az\n" +
-	"\x05Alert\x12\x1b\n" +
-	"\tsender_id\x18\x01 \x01(\tR\bsenderId\x12\x19\n" +
-	"\bgroup_id\x18\x02 \x01(\tR\agroupId\x129\n" +
-	"\fcontent_type\x18\x03 \x01(\x0e2\x16.kvraft.v1.ContentTypeR\vcontentType\"\xe0\x01\n" +
-	"\x17LeasePushEntriesRequest\x12\x1f\n" +
-	"\vmax_entries\x18\x01 \x01(\rR\n" +
-	"maxEntries\x12@\n" +
-	"\x0elease_duration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rleaseDuration\x12-\n" +
-	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x123\n" +
-	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"}\n" +
-	"\x18LeasePushEntriesResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
-	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xd7\x01\n" +
-	"\n" +
-	"PushResult\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12%\n" +
-	"\x0elease_revision\x18\x03 \x01(\x04R\rleaseRevision\x120\n" +
-	"\aoutcome\x18\x04 \x01(\x0e2\x16.kvraft.v1.PushOutcomeR\aoutcome\x12:\n" +
-	"\vretry_delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryDelay\"\x85\x01\n" +
-	"\x1dAcknowledgePushEntriesRequest\x12/\n" +
-	"\aresults\x18\x01 \x03(\v2\x15.kvraft.v1.PushResultR\aresults\x123\n" +
-	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"w\n" +
-	"\x1eAcknowledgePushEntriesResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
-	"\facknowledged\x18\x02 \x01(\rR\facknowledged*z\n" +
-	"\vPushOutcome\x12\x1c\n" +
-	"\x18PUSH_OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
-	"\x11PUSH_OUTCOME_SENT\x10\x01\x12\x16\n" +
-	"\x12PUSH_OUTCOME_RETRY\x10\x02\x12\x1e\n" +
-	"\x1aPUSH_OUTCOME_TOKEN_INVALID\x10\x032\xb7\x04\n" +
+	"\apending\x18\x03 \x01(\bR\apending2\xb7\x04\n" +
 	"\vPushService\x12d\n" +
 	"\fSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x02\x12m\n" +
@@ -1156,7 +246,7 @@ const file_kvraft_v1_push_proto_rawDesc = "" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12i\n" +
 	"\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\f\xaa\xbb\x18\b\x10\x06\x18\x02 \x02(\x02\x12{\n" +
 	"\x16AcknowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\f\xaa\xbb\x18\b\x10\x06\x18\x02 \x02(\x02B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
+	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x01b\x06proto3"
 
 var (
 	file_kvraft_v1_push_proto_rawDescOnce sync.Once
@@ -1170,71 +260,43 @@ func file_kvraft_v1_push_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_push_proto_rawDescData
 }
 
-var file_kvraft_v1_push_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_push_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_kvraft_v1_push_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_kvraft_v1_push_proto_goTypes = []any{
-	(PushOutcome)(0),                           // 0: kvraft.v1.PushOutcome
-	(*PushToken)(nil),                          // 1: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),                // 2: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),               // 3: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),             // 4: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),            // 5: kvraft.v1.DeletePushTokenResponse
-	(*ListPushTokensRequest)(nil),              // 6: kvraft.v1.ListPushTokensRequest
-	(*ListPushTokensResponse)(nil),             // 7: kvraft.v1.ListPushTokensResponse
-	(*PushEntry)(nil),                          // 8: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),            // 9: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),           // 10: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                         // 11: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),      // 12: kvraft.v1.AcknowledgePushEntriesRequest
+	(*ListPushTokensRequest)(nil),              // 0: kvraft.v1.ListPushTokensRequest
+	(*ListPushTokensResponse)(nil),             // 1: kvraft.v1.ListPushTokensResponse
+	(*ListPushTokensResponse_DeviceToken)(nil), // 2: kvraft.v1.ListPushTokensResponse.DeviceToken
+	(Consistency)(0),                           // 3: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),                     // 4: kvraft.v1.ResponseHeader
+	(*PushToken)(nil),                          // 5: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),                // 6: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),             // 7: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),            // 8: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),      // 9: kvraft.v1.AcknowledgePushEntriesRequest
+	(*SetPushTokenResponse)(nil),               // 10: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 11: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 12: kvraft.v1.LeasePushEntriesResponse
 	(*AcknowledgePushEntriesResponse)(nil),     // 13: kvraft.v1.AcknowledgePushEntriesResponse
-	(*ListPushTokensResponse_DeviceToken)(nil), // 14: kvraft.v1.ListPushTokensResponse.DeviceToken
-	(*PushEntry_Alert)(nil),                    // 15: kvraft.v1.PushEntry.Alert
-	(*RequestId)(nil),                          // 16: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                     // 17: kvraft.v1.ResponseHeader
-	(Consistency)(0),                           // 18: kvraft.v1.Consistency
-	(*timestamppb.Timestamp)(nil),              // 19: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),                // 20: google.protobuf.Duration
-	(ContentType)(0),                           // 21: kvraft.v1.ContentType
 }
 var file_kvraft_v1_push_proto_depIdxs = []int32{
-	1,  // 0: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	16, // 1: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	17, // 2: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	16, // 3: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	17, // 4: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	18, // 5: kvraft.v1.ListPushTokensRequest.consistency:type_name -> kvraft.v1.Consistency
-	17, // 6: kvraft.v1.ListPushTokensResponse.header:type_name -> kvraft.v1.ResponseHeader
-	14, // 7: kvraft.v1.ListPushTokensResponse.tokens:type_name -> kvraft.v1.ListPushTokensResponse.DeviceToken
-	1,  // 8: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	19, // 9: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	15, // 10: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	20, // 11: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	20, // 12: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	16, // 13: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	17, // 14: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	8,  // 15: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	0,  // 16: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	20, // 17: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	11, // 18: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	16, // 19: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	17, // 20: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 21: kvraft.v1.ListPushTokensResponse.DeviceToken.token:type_name -> kvraft.v1.PushToken
-	21, // 22: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	2,  // 23: kvraft.v1.PushService.SetPushToken:input_type -> kvraft.v1.SetPushTokenRequest
-	4,  // 24: kvraft.v1.PushService.DeletePushToken:input_type -> kvraft.v1.DeletePushTokenRequest
-	6,  // 25: kvraft.v1.PushService.ListPushTokens:input_type -> kvraft.v1.ListPushTokensRequest
-	9,  // 26: kvraft.v1.PushService.LeasePushEntries:input_type -> kvraft.v1.LeasePushEntriesRequest
-	12, // 27: kvraft.v1.PushService.AcknowledgePushEntries:input_type -> kvraft.v1.AcknowledgePushEntriesRequest
-	3,  // 28: kvraft.v1.PushService.SetPushToken:output_type -> kvraft.v1.SetPushTokenResponse
-	5,  // 29: kvraft.v1.PushService.DeletePushToken:output_type -> kvraft.v1.DeletePushTokenResponse
-	7,  // 30: kvraft.v1.PushService.ListPushTokens:output_type -> kvraft.v1.ListPushTokensResponse
-	10, // 31: kvraft.v1.PushService.LeasePushEntries:output_type -> kvraft.v1.LeasePushEntriesResponse
-	13, // 32: kvraft.v1.PushService.AcknowledgePushEntries:output_type -> kvraft.v1.AcknowledgePushEntriesResponse
-	28, // [28:33] is the sub-list for method output_type
-	23, // [23:28] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	3,  // 0: kvraft.v1.ListPushTokensRequest.consistency:type_name -> kvraft.v1.Consistency
+	4,  // 1: kvraft.v1.ListPushTokensResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 2: kvraft.v1.ListPushTokensResponse.tokens:type_name -> kvraft.v1.ListPushTokensResponse.DeviceToken
+	5,  // 3: kvraft.v1.ListPushTokensResponse.DeviceToken.token:type_name -> kvraft.v1.PushToken
+	6,  // 4: kvraft.v1.PushService.SetPushToken:input_type -> kvraft.v1.SetPushTokenRequest
+	7,  // 5: kvraft.v1.PushService.DeletePushToken:input_type -> kvraft.v1.DeletePushTokenRequest
+	0,  // 6: kvraft.v1.PushService.ListPushTokens:input_type -> kvraft.v1.ListPushTokensRequest
+	8,  // 7: kvraft.v1.PushService.LeasePushEntries:input_type -> kvraft.v1.LeasePushEntriesRequest
+	9,  // 8: kvraft.v1.PushService.AcknowledgePushEntries:input_type -> kvraft.v1.AcknowledgePushEntriesRequest
+	10, // 9: kvraft.v1.PushService.SetPushToken:output_type -> kvraft.v1.SetPushTokenResponse
+	11, // 10: kvraft.v1.PushService.DeletePushToken:output_type -> kvraft.v1.DeletePushTokenResponse
+	1,  // 11: kvraft.v1.PushService.ListPushTokens:output_type -> kvraft.v1.ListPushTokensResponse
+	12, // 12: kvraft.v1.PushService.LeasePushEntries:output_type -> kvraft.v1.LeasePushEntriesResponse
+	13, // 13: kvraft.v1.PushService.AcknowledgePushEntries:output_type -> kvraft.v1.AcknowledgePushEntriesResponse
+	9,  // [9:14] is the sub-list for method output_type
+	4,  // [4:9] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_push_proto_init() }
@@ -1250,14 +312,13 @@ func file_kvraft_v1_push_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_push_proto_rawDesc), len(file_kvraft_v1_push_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   15,
+			NumEnums:      0,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_kvraft_v1_push_proto_goTypes,
 		DependencyIndexes: file_kvraft_v1_push_proto_depIdxs,
-		EnumInfos:         file_kvraft_v1_push_proto_enumTypes,
 		MessageInfos:      file_kvraft_v1_push_proto_msgTypes,
 	}.Build()
 	File_kvraft_v1_push_proto = out.File

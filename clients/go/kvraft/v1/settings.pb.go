@@ -11,7 +11,6 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -23,118 +22,6 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
-
-// Who can see whether a user is online, and when they were last seen. Blocked users never can.
-type PresenceVisibility int32
-
-const (
-	// Defaults to EVERYONE.
-	PresenceVisibility_PRESENCE_VISIBILITY_UNSPECIFIED PresenceVisibility = 0
-	// All users.
-	PresenceVisibility_PRESENCE_VISIBILITY_EVERYONE PresenceVisibility = 1
-	// Only the users in this user's contact list.
-	PresenceVisibility_PRESENCE_VISIBILITY_CONTACTS PresenceVisibility = 2
-	// No other user.
-	PresenceVisibility_PRESENCE_VISIBILITY_NOBODY PresenceVisibility = 3
-)
-
-// Enum value maps for PresenceVisibility.
-var (
-	PresenceVisibility_name = map[int32]string{
-		0: "PRESENCE_VISIBILITY_UNSPECIFIED",
-		1: "PRESENCE_VISIBILITY_EVERYONE",
-		2: "PRESENCE_VISIBILITY_CONTACTS",
-		3: "PRESENCE_VISIBILITY_NOBODY",
-	}
-	PresenceVisibility_value = map[string]int32{
-		"PRESENCE_VISIBILITY_UNSPECIFIED": 0,
-		"PRESENCE_VISIBILITY_EVERYONE":    1,
-		"PRESENCE_VISIBILITY_CONTACTS":    2,
-		"PRESENCE_VISIBILITY_NOBODY":      3,
-	}
-)
-
-func (x PresenceVisibility) Enum() *PresenceVisibility {
-	p := new(PresenceVisibility)
-	*p = x
-	return p
-}
-
-func (x PresenceVisibility) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (PresenceVisibility) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_settings_proto_enumTypes[0].Descriptor()
-}
-
-func (PresenceVisibility) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_settings_proto_enumTypes[0]
-}
-
-func (x PresenceVisibility) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use PresenceVisibility.Descriptor instead.
-func (PresenceVisibility) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{0}
-}
-
-// The settings of a user, shared by all their devices.
-type UserSettings struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Retention of this user's copy of each direct conversation.
-	HistoryRetention *Retention `protobuf:"bytes,1,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	// Who can see this user's presence.
-	PresenceVisibility PresenceVisibility `protobuf:"varint,2,opt,name=presence_visibility,json=presenceVisibility,proto3,enum=kvraft.v1.PresenceVisibility" json:"presence_visibility,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
-}
-
-func (x *UserSettings) Reset() {
-	*x = UserSettings{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UserSettings) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UserSettings) ProtoMessage() {}
-
-func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
-func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *UserSettings) GetHistoryRetention() *Retention {
-	if x != nil {
-		return x.HistoryRetention
-	}
-	return nil
-}
-
-func (x *UserSettings) GetPresenceVisibility() PresenceVisibility {
-	if x != nil {
-		return x.PresenceVisibility
-	}
-	return PresenceVisibility_PRESENCE_VISIBILITY_UNSPECIFIED
-}
 
 // Request for GetUserSettings.
 type GetUserSettingsRequest struct {
@@ -151,7 +38,7 @@ type GetUserSettingsRequest struct {
 
 func (x *GetUserSettingsRequest) Reset() {
 	*x = GetUserSettingsRequest{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -163,7 +50,7 @@ func (x *GetUserSettingsRequest) String() string {
 func (*GetUserSettingsRequest) ProtoMessage() {}
 
 func (x *GetUserSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -176,7 +63,7 @@ func (x *GetUserSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetUserSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{1}
+	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *GetUserSettingsRequest) GetUserId() string {
@@ -213,7 +100,7 @@ type GetUserSettingsResponse struct {
 
 func (x *GetUserSettingsResponse) Reset() {
 	*x = GetUserSettingsResponse{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[2]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -225,7 +112,7 @@ func (x *GetUserSettingsResponse) String() string {
 func (*GetUserSettingsResponse) ProtoMessage() {}
 
 func (x *GetUserSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[2]
+	mi := &file_kvraft_v1_settings_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -238,7 +125,7 @@ func (x *GetUserSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetUserSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *GetUserSettingsResponse) GetHeader() *ResponseHeader {
@@ -255,171 +142,24 @@ func (x *GetUserSettingsResponse) GetSettings() *UserSettings {
 	return nil
 }
 
-// Request for UpdateUserSettings.
-type UpdateUserSettingsRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the user.
-	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// New settings.
-	Settings *UserSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Fields to update: `history_retention` or `presence_visibility` (default: those that are set).
-	// Name a field without setting it to restore its default.
-	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,3,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateUserSettingsRequest) Reset() {
-	*x = UpdateUserSettingsRequest{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateUserSettingsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateUserSettingsRequest) ProtoMessage() {}
-
-func (x *UpdateUserSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateUserSettingsRequest.ProtoReflect.Descriptor instead.
-func (*UpdateUserSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *UpdateUserSettingsRequest) GetUserId() string {
-	if x != nil {
-		return x.UserId
-	}
-	return ""
-}
-
-func (x *UpdateUserSettingsRequest) GetSettings() *UserSettings {
-	if x != nil {
-		return x.Settings
-	}
-	return nil
-}
-
-func (x *UpdateUserSettingsRequest) GetUpdateMask() *fieldmaskpb.FieldMask {
-	if x != nil {
-		return x.UpdateMask
-	}
-	return nil
-}
-
-func (x *UpdateUserSettingsRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from UpdateUserSettings.
-type UpdateUserSettingsResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the write, or the current revision if nothing changed.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// The resulting settings.
-	Settings      *UserSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateUserSettingsResponse) Reset() {
-	*x = UpdateUserSettingsResponse{}
-	mi := &file_kvraft_v1_settings_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateUserSettingsResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateUserSettingsResponse) ProtoMessage() {}
-
-func (x *UpdateUserSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_settings_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateUserSettingsResponse.ProtoReflect.Descriptor instead.
-func (*UpdateUserSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_settings_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *UpdateUserSettingsResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *UpdateUserSettingsResponse) GetSettings() *UserSettings {
-	if x != nil {
-		return x.Settings
-	}
-	return nil
-}
-
 var File_kvraft_v1_settings_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_settings_proto_rawDesc = "" +
 	"\n" +
-	"\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xa1\x01\n" +
-	"\fUserSettings\x12A\n" +
-	"\x11history_retention\x18\x01 \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\x12N\n" +
-	"\x13presence_visibility\x18\x02 \x01(\x0e2\x1d.kvraft.v1.PresenceVisibilityR\x12presenceVisibility\"\x8e\x01\n" +
+	"\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x8e\x01\n" +
 	"\x16GetUserSettingsRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x128\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
 	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"\x81\x01\n" +
 	"\x17GetUserSettingsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x123\n" +
-	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings\"\xdb\x01\n" +
-	"\x19UpdateUserSettingsRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x123\n" +
-	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings\x12;\n" +
-	"\vupdate_mask\x18\x03 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
-	"updateMask\x123\n" +
-	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x84\x01\n" +
-	"\x1aUpdateUserSettingsResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x123\n" +
-	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings*\x9d\x01\n" +
-	"\x12PresenceVisibility\x12#\n" +
-	"\x1fPRESENCE_VISIBILITY_UNSPECIFIED\x10\x00\x12 \n" +
-	"\x1cPRESENCE_VISIBILITY_EVERYONE\x10\x01\x12 \n" +
-	"\x1cPRESENCE_VISIBILITY_CONTACTS\x10\x02\x12\x1e\n" +
-	"\x1aPRESENCE_VISIBILITY_NOBODY\x10\x032\xf9\x01\n" +
+	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings2\xf9\x01\n" +
 	"\x0fSettingsService\x12n\n" +
 	"\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12v\n" +
 	"\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x02(\x02B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
+	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x00b\x06proto3"
 
 var (
 	file_kvraft_v1_settings_proto_rawDescOnce sync.Once
@@ -433,41 +173,29 @@ func file_kvraft_v1_settings_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_settings_proto_rawDescData
 }
 
-var file_kvraft_v1_settings_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_kvraft_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_kvraft_v1_settings_proto_goTypes = []any{
-	(PresenceVisibility)(0),            // 0: kvraft.v1.PresenceVisibility
-	(*UserSettings)(nil),               // 1: kvraft.v1.UserSettings
-	(*GetUserSettingsRequest)(nil),     // 2: kvraft.v1.GetUserSettingsRequest
-	(*GetUserSettingsResponse)(nil),    // 3: kvraft.v1.GetUserSettingsResponse
-	(*UpdateUserSettingsRequest)(nil),  // 4: kvraft.v1.UpdateUserSettingsRequest
-	(*UpdateUserSettingsResponse)(nil), // 5: kvraft.v1.UpdateUserSettingsResponse
-	(*Retention)(nil),                  // 6: kvraft.v1.Retention
-	(Consistency)(0),                   // 7: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),             // 8: kvraft.v1.ResponseHeader
-	(*fieldmaskpb.FieldMask)(nil),      // 9: google.protobuf.FieldMask
-	(*RequestId)(nil),                  // 10: kvraft.v1.RequestId
+	(*GetUserSettingsRequest)(nil),     // 0: kvraft.v1.GetUserSettingsRequest
+	(*GetUserSettingsResponse)(nil),    // 1: kvraft.v1.GetUserSettingsResponse
+	(Consistency)(0),                   // 2: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),             // 3: kvraft.v1.ResponseHeader
+	(*UserSettings)(nil),               // 4: kvraft.v1.UserSettings
+	(*UpdateUserSettingsRequest)(nil),  // 5: kvraft.v1.UpdateUserSettingsRequest
+	(*UpdateUserSettingsResponse)(nil), // 6: kvraft.v1.UpdateUserSettingsResponse
 }
 var file_kvraft_v1_settings_proto_depIdxs = []int32{
-	6,  // 0: kvraft.v1.UserSettings.history_retention:type_name -> kvraft.v1.Retention
-	0,  // 1: kvraft.v1.UserSettings.presence_visibility:type_name -> kvraft.v1.PresenceVisibility
-	7,  // 2: kvraft.v1.GetUserSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
-	8,  // 3: kvraft.v1.GetUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 4: kvraft.v1.GetUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
-	1,  // 5: kvraft.v1.UpdateUserSettingsRequest.settings:type_name -> kvraft.v1.UserSettings
-	9,  // 6: kvraft.v1.UpdateUserSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
-	10, // 7: kvraft.v1.UpdateUserSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
-	8,  // 8: kvraft.v1.UpdateUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 9: kvraft.v1.UpdateUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
-	2,  // 10: kvraft.v1.SettingsService.GetUserSettings:input_type -> kvraft.v1.GetUserSettingsRequest
-	4,  // 11: kvraft.v1.SettingsService.UpdateUserSettings:input_type -> kvraft.v1.UpdateUserSettingsRequest
-	3,  // 12: kvraft.v1.SettingsService.GetUserSettings:output_type -> kvraft.v1.GetUserSettingsResponse
-	5,  // 13: kvraft.v1.SettingsService.UpdateUserSettings:output_type -> kvraft.v1.UpdateUserSettingsResponse
-	12, // [12:14] is the sub-list for method output_type
-	10, // [10:12] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	2, // 0: kvraft.v1.GetUserSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
+	3, // 1: kvraft.v1.GetUserSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	4, // 2: kvraft.v1.GetUserSettingsResponse.settings:type_name -> kvraft.v1.UserSettings
+	0, // 3: kvraft.v1.SettingsService.GetUserSettings:input_type -> kvraft.v1.GetUserSettingsRequest
+	5, // 4: kvraft.v1.SettingsService.UpdateUserSettings:input_type -> kvraft.v1.UpdateUserSettingsRequest
+	1, // 5: kvraft.v1.SettingsService.GetUserSettings:output_type -> kvraft.v1.GetUserSettingsResponse
+	6, // 6: kvraft.v1.SettingsService.UpdateUserSettings:output_type -> kvraft.v1.UpdateUserSettingsResponse
+	5, // [5:7] is the sub-list for method output_type
+	3, // [3:5] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_settings_proto_init() }
@@ -482,14 +210,13 @@ func file_kvraft_v1_settings_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_settings_proto_rawDesc), len(file_kvraft_v1_settings_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   5,
+			NumEnums:      0,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_kvraft_v1_settings_proto_goTypes,
 		DependencyIndexes: file_kvraft_v1_settings_proto_depIdxs,
-		EnumInfos:         file_kvraft_v1_settings_proto_enumTypes,
 		MessageInfos:      file_kvraft_v1_settings_proto_msgTypes,
 	}.Build()
 	File_kvraft_v1_settings_proto = out.File
