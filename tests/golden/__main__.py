@@ -4,8 +4,8 @@
     answers.jsonl   what it answers about everything in it
     frames.json     what nodes say to each other
 
-It also runs `record.py`. At a release, append the checksums of both folders to SHA256SUMS, which freezes
-them.
+It also runs the three `record` modules. At a release, append the checksums of the new files to SHA256SUMS,
+which freezes them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from kvraft.version import __version__
 from tests.cluster.harness import Cluster
-from tests.golden import frames, record
+from tests.golden import frames, record, record_messenger, record_simulation
 from tests.golden.story import FLAGS, GOLDEN, answers, tell
 
 
@@ -39,6 +39,8 @@ if __name__ == "__main__":
     if f" {__version__}/" in (GOLDEN / "SHA256SUMS").read_text():
         sys.exit(f"{__version__} is released: its golden data is frozen")
     record.main(GOLDEN / "clusters" / __version__)
+    record_messenger.main(GOLDEN / "messengers" / __version__)
+    record_simulation.main(GOLDEN / "messengers" / __version__)
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "frames.json").write_text(frames.written())
     with tempfile.TemporaryDirectory() as temporary:

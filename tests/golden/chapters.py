@@ -1,0 +1,455 @@
+"""A messenger's operations, as raw calls: every user command, most with their refusals.
+
+Each chapter takes a `Cast`. On a sharded cluster its near and far members are in different cells, so that the
+chapter causes cross-shard effects.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import itertools
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+from kvraft.api.shards import shard_of
+from tests.golden.record import JWKS
+
+DAY_S = 86_400
+HALF = 512
+"""The first shard of cell 1."""
+DEVICES = ("phone", "tablet")
+
+
+def b64(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def name_in(cell_id: int, prefix: str) -> str:
+    names = (f"{prefix}{number}" for number in itertools.count())
+    return next(each for each in names if shard_of(each) // HALF == cell_id)
+
+
+@dataclass
+class Cast:
+    """The users and groups of one run of the chapters, and the means to call the cluster."""
+
+    tag: str
+    near: int
+    far: int
+    call: Callable[[str, dict[str, Any], str], Awaitable[Any]]
+    """Takes the method, the request, and the end user who calls or an empty string."""
+    time_s: Callable[[], float]
+
+    def __post_init__(self) -> None:
+        self.ann, self.amy, self.team, self.club = self._names(self.near, "ann", "amy", "team", "club")
+        self.bob, self.eve, self.zoe, self.nobody = self._names(self.far, "bob", "eve", "zoë", "nobody")
+        self.users = (self.ann, self.amy, self.bob, self.eve, self.zoe)
+
+    def _names(self, cell_id: int, *names: str) -> list[str]:
+        return [name_in(cell_id, f"{name}-{self.tag}") for name in names]
+
+    async def do(self, method: str, by: str = "", **request: Any) -> Any:
+        response = await self.call(method, request, by)
+        assert "error" not in response, (method, request, response)
+        return response
+
+    async def refused(self, method: str, by: str = "", **request: Any) -> None:
+        assert "error" in await self.call(method, request, by), (method, request)
+
+    def at(self, ahead_s: float) -> str:
+        return datetime.fromtimestamp(int(self.time_s() + ahead_s), UTC).isoformat()
+
+    def to(self, destination: str) -> dict[str, str]:
+        return {"group_id" if destination in (self.team, self.club) else "user_id": destination}
+
+    def sending(self, sender: str, to: str, text: str, more: Any = (), **options: Any) -> dict[str, Any]:
+        """Returns a request whose message ID is its text. `more` are further fields of the message."""
+        content = {"content_type": "CONTENT_TYPE_TEXT", "payload": b64(text)}
+        message = {"message_id": text, "sender_id": sender, **self.to(to), **content, **dict(more)}
+        return {"message": message, "keep_history": True, **options}
+
+    async def send(self, sender: str, to: str, text: str, more: Any = (), **options: Any) -> int:
+        response = await self.do("Message.SendMessage", **self.sending(sender, to, text, more, **options))
+        return int(response["header"]["revision"])
+
+    async def cannot_send(self, sender: str, to: str, text: str, more: Any = (), **options: Any) -> None:
+        await self.refused("Message.SendMessage", **self.sending(sender, to, text, more, **options))
+
+    def message(self, sender: str, to: str, text: str) -> dict[str, str]:
+        return {"message_id": text, "sender_id": sender, **self.to(to)}
+
+    async def upload(self, user: str, media_id: str, **options: Any) -> dict[str, Any]:
+        """Returns the fields of a message with the file, whose content is its ID."""
+        digest = base64.b64encode(hashlib.sha256(media_id.encode()).digest()).decode()
+        file = {
+            "mime_type": "image/png",
+            "size_bytes": len(media_id),
+            "sha256": digest,
+            "data": b64(media_id),
+        }
+        stored = await self.do("Media.UploadMedia", user_id=user, media_id=media_id, **file, **options)
+        return {"content_type": "CONTENT_TYPE_IMAGE", "media": stored["media"]["ref"]}
+
+
+async def introduce(c: Cast) -> None:
+    """Comes first. The other chapters run after it, in the order of `CHAPTERS`."""
+    for user, device in itertools.product(c.users, DEVICES):
+        if device == "phone" or user in (c.ann, c.bob):
+            await c.do("Session.RegisterDevice", user_id=user, device_id=device, label=device)
+    team = {"group_id": c.team, "title": "Team", "membership_events": True}
+    await c.do("Group.CreateGroup", group=team, owner_id=c.ann, member_ids=[c.amy, c.bob, c.eve])
+    for user, device in ((c.ann, "tablet"), (c.bob, "phone"), (c.bob, "tablet"), (c.eve, "phone")):
+        token = {"provider": "apns", "token": f"{user} {device}"}
+        await c.do("Push.SetPushToken", user_id=user, device_id=device, token=token)
+    await c.send(c.ann, c.team, "welcome")
+    await c.send(c.ann, c.bob, "hello", {"request_receipt": True})
+    await c.send(c.bob, c.ann, "hi")
+
+
+async def contacts(c: Cast) -> None:
+    for contact in (c.bob, c.zoe, c.eve, c.bob):
+        update = {"contact": {"contact_id": contact, "display_name": contact}}
+        await c.do("Contact.UpdateContact", user_id=c.ann, update=update)
+    muted = {"contact": {"contact_id": c.amy, "mute_until": c.at(DAY_S)}, "update_mask": "muteUntil"}
+    favorite = {"contact": {"contact_id": c.ann, "favorite": True, "data": b64("x")}}
+    await c.do("Contact.BatchUpdateContacts", user_id=c.bob, updates=[muted, favorite])
+    await c.refused("Contact.UpdateContact", user_id=c.bob, update={**favorite, "etag": "1"})
+    await c.refused("Contact.UpdateContact", user_id=c.nobody, update=favorite)
+    await c.refused("Contact.DeleteContact", user_id=c.ann, contact_id=c.eve, etag="1")
+    for contact in (c.eve, c.eve, c.zoe):
+        await c.do("Contact.DeleteContact", user_id=c.ann, contact_id=contact)
+    await c.do("Contact.UpdateContact", user_id=c.ann, update={"contact": {"contact_id": c.zoe}})
+    for scope in ("DIRECT", "DIRECT", "DIRECT_AND_GROUPS"):
+        for user, blocked in ((c.eve, c.amy), (c.amy, c.eve), (c.bob, c.zoe)):
+            await c.do("Contact.BlockUser", user_id=user, blocked_id=blocked, scope=f"BLOCK_SCOPE_{scope}")
+    for _ in range(2):
+        await c.do("Contact.UnblockUser", user_id=c.bob, blocked_id=c.zoe)
+    await c.refused("Contact.BlockUser", user_id=c.nobody, blocked_id=c.ann)
+
+
+async def sessions(c: Cast) -> None:
+    short, long, revoked = [
+        (await c.do("Lease.GrantLease", ttl_ms=days * DAY_S * 1_000))["lease"]["lease_id"]
+        for days in (1, 300, 2)
+    ]
+    for user, lease in ((c.ann, short), (c.bob, short), (c.zoe, long), (c.eve, revoked)):
+        device = {"user_id": user, "device_id": "watch"}
+        await c.refused("Session.OpenSession", **device, lease_id=lease)
+        for label in ("", "", "renamed"):
+            await c.do("Session.RegisterDevice", **device, label=label)
+        await c.refused("Session.OpenSession", **device, lease_id=1 << 40)
+        first = await c.do("Session.OpenSession", **device, lease_id=long, gateway_address="gateway:1")
+        await c.refused("Session.OpenSession", **device, lease_id=lease, mode="OPEN_MODE_FAIL_IF_OPEN")
+        second = await c.do("Session.OpenSession", **device, lease_id=lease, info=b64("info"))
+        await c.refused("Message.AcknowledgeMessages", **device, epoch=first["session"]["epoch"], seqs=[1])
+        for opened in (first, second) if user == c.zoe else ():
+            await c.do("Session.CloseSession", **device, epoch=opened["session"]["epoch"])
+    await c.do("Lease.KeepAliveLease", lease_id=long)
+    await c.do("Lease.RevokeLease", lease_id=revoked)
+    await c.do("Push.SetPushToken", user_id=c.bob, device_id="watch", token={"provider": "fcm", "token": "t"})
+    await c.send(c.ann, c.bob, "to-three-devices", deliver_time=c.at(DAY_S), keep_history=False)
+    await c.send(c.ann, c.team, "purged-with-a-device")
+    await c.do("Session.RevokeSessions", user_id=c.eve)
+    await c.do("Session.RevokeSessions", user_id=c.bob, device_id="watch")
+    for user in (c.bob, c.eve, c.zoe):
+        await c.do("Session.RemoveDevice", user_id=user, device_id="watch")
+    await c.refused("Session.RemoveDevice", user_id=c.nobody, device_id="watch")
+    await c.do("Session.RegisterDevice", user_id=c.eve, device_id="watch")
+    await c.do("Session.OpenSession", user_id=c.eve, device_id="watch", lease_id=short)
+
+
+async def prekeys(c: Cast) -> None:
+    def keys(*ids: int) -> list[dict[str, Any]]:
+        return [{"key_id": each, "data": b64(f"key {each}")} for each in ids]
+
+    device = {"user_id": c.bob, "device_id": "phone"}
+    sets = [{"algorithm": "x25519", "one_time": keys(1, 2), "last_resort": keys(9)[0]}]
+    for identity in ("first", "first", "second"):
+        own = {"identity_key": b64(identity), "signed_prekey": keys(1)[0]}
+        await c.do("Prekey.UploadPrekeys", **device, **own, sets=sets)
+    other = [{"algorithm": "x25519", "one_time": [{"key_id": 2, "data": b64("other")}, *keys(3)]}]
+    await c.do("Prekey.UploadPrekeys", **device, **own, sets=other)
+    await c.refused("Prekey.UploadPrekeys", user_id=c.bob, device_id="none", **own, sets=sets)
+    for actor in (c.ann, c.amy, c.ann, ""):
+        await c.do("Prekey.TakePrekeys", user_id=c.bob, actor_id=actor)
+    await c.refused("Prekey.TakePrekeys", user_id=c.nobody, actor_id=c.ann)
+
+
+async def messages(c: Cast) -> None:
+    own = {"sender_device_id": "phone", "request_receipt": True}
+    for to in (c.bob, c.team, c.amy):
+        for _ in range(2):
+            await c.send(c.ann, to, "copied", own, copy_to_sender=True, view="SEND_VIEW_SERVICE")
+        await c.send(c.ann, to, "plain", own, keep_history=False)
+        await c.send(c.ann, to, "expires", {"conversation_id": "talk"}, ttl=f"{DAY_S}s")
+        await c.send(c.ann, to, "expires-at", expire_time=c.at(2 * DAY_S))
+        for days in (1, 200):
+            await c.send(c.ann, to, f"in-{days}-days", deliver_time=c.at(days * DAY_S), keep_history=False)
+        for place, by in (("here", ""), ("there", ""), ("far", c.ann), ("away", c.ann)):
+            request = c.sending(c.ann, to, place, collapse_key="place", keep_history=False)
+            await c.do("Message.SendMessage", by, **request)
+    for _ in range(2):
+        await c.send(c.bob, c.ann, "fast-path", keep_history=False)
+    await c.cannot_send(c.ann, c.bob, "expired", expire_time=c.at(-DAY_S))
+    await c.cannot_send(c.ann, c.bob, "too-late", deliver_time=c.at(400 * DAY_S), keep_history=False)
+    await c.send(c.ann, c.ann, "note", own, copy_to_sender=True)
+    await c.send(c.bob, c.team, "from-afar", own, copy_to_sender=True)
+    for to in (c.eve, c.team):
+        await c.send(c.amy, to, "blocked", own, copy_to_sender=True, view="SEND_VIEW_SERVICE")
+    await c.send(c.amy, c.bob, "muted")
+    await c.cannot_send(c.ann, c.nobody, "no-recipient")
+    await c.cannot_send(c.ann, c.club, "no-group")
+    await c.cannot_send(c.zoe, c.team, "no-member")
+    await c.cannot_send(c.ann, c.bob, "plain", {"payload": b64("another text")}, keep_history=False)
+    devices = [(c.bob, "phone"), (c.bob, "tablet"), (c.ann, "tablet"), (c.ann, "watch")]
+    payloads = [{"user_id": user, "device_id": device, "payload": b64(device)} for user, device in devices]
+    sealed = {**own, "content_type": "CONTENT_TYPE_OPAQUE", "payload": ""}
+    options = {"keep_history": False, "copy_to_sender": True}
+    await c.cannot_send(c.ann, c.bob, "sealed", sealed, device_payloads=payloads[1:], **options)
+    await c.send(c.ann, c.bob, "sealed", sealed, device_payloads=payloads, **options)
+    await c.send(c.ann, c.bob, "sealed-and-kept", sealed, device_payloads=payloads)
+    await c.send(c.ann, c.team, "long", {"payload": b64("long " * 500)}, ttl=f"{DAY_S}s")
+    await c.do("Message.EditMessage", **c.message(c.ann, c.team, "long"), payload=b64("longer " * 500))
+    edit = c.message(c.ann, c.bob, "sealed") | {"device_id": "phone"}
+    await c.refused("Message.EditMessage", **edit, device_payloads=payloads[1:])
+    await c.do("Message.EditMessage", **edit, device_payloads=payloads)
+    batch = [c.sending(c.ann, to, "batched") for to in (c.bob, c.team, c.nobody, c.amy)]
+    await c.do("Message.BatchSendMessages", requests=batch, allow_partial=True)
+
+
+async def edits(c: Cast) -> None:
+    for sender, to in ((c.ann, c.bob), (c.ann, c.team), (c.amy, c.eve), (c.amy, c.team)):
+        for text, keeps in (("typo", True), ("regret", True), ("unkept", False)):
+            await c.send(sender, to, text, {"sender_device_id": "phone"}, keep_history=keeps)
+            target = c.message(sender, to, text)
+            await c.do("Message.EditMessage", **target, device_id="phone", payload=b64("corrected"))
+            if text != "typo":
+                for _ in range(2):
+                    await c.do("Message.DeleteMessage", **target)
+                await c.refused("Message.EditMessage", **target, payload=b64("late"))
+        await c.refused("Message.DeleteMessage", **c.message(sender, to, "never-sent"))
+    for to in (c.bob, c.team):
+        await c.do("Message.EditMessage", **c.message(c.ann, to, "in-200-days"), payload=b64("postponed"))
+        await c.do("Message.DeleteMessage", **c.message(c.ann, to, "there"))
+    await c.do("Message.DeleteMessage", **c.message(c.ann, c.amy, "in-200-days"))
+    await c.refused("Message.DeleteMessage", **c.message(c.zoe, c.team, "typo"))
+
+
+async def media(c: Cast) -> None:
+    shared, withdrawn, removed = [await c.upload(c.ann, each) for each in ("shared", "withdrawn", "removed")]
+    await c.upload(c.ann, "shared")
+    await c.upload(c.ann, "unattached")
+    await c.send(c.ann, c.bob, "brief", await c.upload(c.ann, "brief", ttl=f"{DAY_S}s"))
+    for to in (c.bob, c.team, c.zoe):
+        await c.send(c.ann, to, "picture", shared)
+    await c.send(c.ann, c.bob, "withdrawn", withdrawn)
+    await c.send(c.ann, c.bob, "removed", removed)
+    await c.send(c.bob, c.team, "theirs", await c.upload(c.bob, "theirs"))
+    for to in (c.eve, c.team):
+        await c.send(c.amy, to, "blocked-picture", await c.upload(c.amy, "blocked"))
+    await c.send(c.amy, c.ann, "forwarded", shared)
+    await c.cannot_send(c.amy, c.bob, "not-shared", withdrawn)
+    await c.cannot_send(c.ann, c.bob, "wrong-size", {**shared, "media": {**shared["media"], "size_bytes": 1}})
+    await c.do("Message.DeleteMessage", **c.message(c.ann, c.zoe, "picture"))
+    await c.do("Message.DeleteMessage", **c.message(c.ann, c.bob, "withdrawn"))
+    for _ in range(2):
+        await c.do("Media.DeleteMedia", user_id=c.ann, media_id="removed")
+    damaged = {"mime_type": "image/png", "size_bytes": 1, "sha256": b64("0" * 32), "data": b64("x")}
+    for user, media_id in ((c.ann, "damaged"), (c.ann, "shared"), (c.nobody, "any")):
+        await c.refused("Media.UploadMedia", user_id=user, media_id=media_id, **damaged)
+
+
+async def read_markers(c: Cast) -> None:
+    pairs = ((c.bob, c.ann), (c.ann, c.bob), (c.bob, c.team), (c.amy, c.team), (c.eve, c.team))
+    for user, other in pairs:
+        talk = {"user_id": user, "group_id" if other == c.team else "peer_id": other}
+        entries = (await c.do("History.ListHistory", **talk))["entries"]
+        first, *_, last = sorted(int(each["revision"]) for each in entries)
+        await c.do("History.MarkRead", **talk, through_revision=first, suppress_receipt=user == c.eve)
+        for through in (last, first):
+            await c.do("History.MarkRead", **talk, through_revision=through, device_id="phone")
+    await c.refused("History.MarkRead", user_id=c.nobody, peer_id=c.ann, through_revision=1)
+    await c.send(c.bob, c.ann, "unread")
+
+
+async def push(c: Cast) -> None:
+    outcomes = itertools.cycle(("SENT", "RETRY", "SENT", "TOKEN_INVALID", ""))
+    for _ in range(2):
+        leased = await c.do("Push.LeasePushEntries", max_entries=5, lease_duration="3600s")
+        await c.send(c.ann, c.bob, f"while-leased-{leased['header']['revision']}")
+        results = [
+            {field: entry[field] for field in ("user_id", "device_id", "lease_revision")}
+            | {"outcome": f"PUSH_OUTCOME_{outcome}"}
+            for entry, outcome in zip(leased["entries"], outcomes, strict=False)
+            if outcome
+        ]
+        for _ in range(2 if results else 0):
+            await c.do("Push.AcknowledgePushEntries", results=results)
+    token = {"provider": "fcm", "token": "replaced"}
+    await c.do("Push.SetPushToken", user_id=c.bob, device_id="phone", token=token)
+    await c.refused("Push.SetPushToken", user_id=c.bob, device_id="none", token=token)
+    for _ in range(2):
+        await c.do("Push.DeletePushToken", user_id=c.bob, device_id="tablet")
+
+
+async def queues(c: Cast) -> None:
+    for user, device_id in ((c.bob, "phone"), (c.amy, "phone")):
+        device = {"user_id": user, "device_id": device_id}
+        seqs = [each["seq"] for each in (await c.do("Message.PullMessages", **device))["deliveries"]]
+        await c.do("Message.AcknowledgeMessages", **device, through_seq=seqs[1], seqs=seqs[7:12:2])
+        for _ in range(20):
+            nacks = [{"seq": seq, "reason": "unreadable"} for seq in [seqs[2], seqs[3], seqs[4]] * 3]
+            await c.do("Message.AcknowledgeMessages", **device, nacks=nacks)
+        for _ in range(2):
+            await c.do("Message.AcknowledgeMessages", **device, through_seq=seqs[12])
+        await c.refused("Message.AcknowledgeMessages", **device, through_seq=1 << 52)
+    await c.do("Message.RedriveDeadLetters", user_id=c.amy, device_id="phone")
+    dead = (await c.do("Message.ListDeadLetters", user_id=c.bob, device_id="phone"))["dead_letters"]
+    await c.do("Message.DeleteDeadLetters", user_id=c.bob, device_id="phone", seqs=[dead[0]["seq"]])
+    await c.do("Message.PurgeQueue", user_id=c.bob, device_id="tablet")
+    for method in ("PurgeQueue", "RedriveDeadLetters", "DeleteDeadLetters"):
+        await c.refused(f"Message.{method}", user_id=c.bob, device_id="none")
+
+
+async def groups(c: Cast) -> None:
+    club = {"group_id": c.club}
+    await c.refused("Group.CreateGroup", group=club, owner_id=c.nobody)
+    await c.refused("Group.AddGroupMembers", **club, user_ids=[c.zoe])
+    await c.do("Group.CreateGroup", c.amy, group=club, owner_id=c.amy, member_ids=[c.eve, c.zoe])
+    await c.refused("Group.CreateGroup", group=club, owner_id=c.ann)
+    await c.send(c.zoe, c.club, "quiet")
+    events = {"group": {**club, "membership_events": True}, "update_mask": "membershipEvents"}
+    await c.refused("Group.UpdateGroup", **events, etag="1")
+    await c.refused("Group.UpdateGroup", **events, actor_id=c.zoe)
+    await c.do("Group.UpdateGroup", **events, actor_id=c.amy)
+    await c.refused("Group.AddGroupMembers", **club, user_ids=[c.bob], actor_id=c.zoe)
+    await c.refused("Group.AddGroupMembers", **club, user_ids=[c.nobody])
+    await c.do("Group.AddGroupMembers", **club, user_ids=[c.ann, c.bob, c.eve, c.zoe], actor_id=c.amy)
+    await c.refused("Group.RemoveGroupMembers", **club, user_ids=[c.amy], actor_id=c.amy)
+    for user, role in ((c.bob, "ADMIN"), (c.bob, "ADMIN"), (c.ann, "OWNER")):
+        await c.do(
+            "Group.SetGroupMemberRole", **club, user_id=user, role=f"GROUP_ROLE_{role}", actor_id=c.amy
+        )
+    for user, actor in ((c.nobody, ""), (c.zoe, c.zoe)):
+        await c.refused("Group.SetGroupMemberRole", **club, user_id=user, role=2, actor_id=actor)
+    await c.refused("Group.RemoveGroupMembers", **club, user_ids=[c.ann], actor_id=c.zoe)
+    await c.do("Group.RemoveGroupMembers", **club, user_ids=[c.zoe, c.nobody], actor_id=c.bob)
+    await c.send(c.bob, c.club, "without-zoe")
+    await c.do("Group.AddGroupMembers", **club, user_ids=[c.zoe])
+    await c.send(c.bob, c.club, "with-zoe")
+    await c.do("Group.RemoveGroupMembers", **club, user_ids=[c.amy], actor_id=c.amy)
+    await c.refused("Group.DeleteGroup", **club, actor_id=c.zoe)
+    await c.refused("Group.DeleteGroup", **club, etag="1")
+    for _ in range(2):
+        await c.do("Group.DeleteGroup", **club)
+    await c.do("Group.CreateGroup", group=events["group"], owner_id=c.zoe, member_ids=[c.ann, c.bob])
+    await c.send(c.ann, c.club, "again")
+
+
+async def retention(c: Cast) -> None:
+    for user, limits in ((c.bob, {"max_messages": 12}), (c.amy, {"max_age": f"{DAY_S}s"})):
+        settings = {"history_retention": limits, "presence_visibility": "PRESENCE_VISIBILITY_CONTACTS"}
+        for mask in ("historyRetention", "presenceVisibility", "presenceVisibility"):
+            await c.do("Settings.UpdateUserSettings", user_id=user, settings=settings, update_mask=mask)
+    await c.refused("Settings.UpdateUserSettings", user_id=c.nobody, settings=settings, update_mask=mask)
+    for group_id, limits in ((c.team, {"max_messages": 12}), (c.club, {"max_age": f"{DAY_S}s"})):
+        group = {"group_id": group_id, "title": "Renamed", "history_retention": limits}
+        await c.do("Group.UpdateGroup", group=group, update_mask="title,historyRetention")
+    for to in (c.bob, c.team):
+        await c.send(c.ann, to, "trims")
+
+
+async def request_ids(c: Cast) -> None:
+    client_id = (await c.do("Client.RegisterClient"))["client_id"]
+    writes = (
+        ("Prekey.TakePrekeys", {"user_id": c.bob, "actor_id": c.ann}),
+        ("Contact.BlockUser", {"user_id": c.zoe, "blocked_id": c.nobody}),
+        ("Message.SendMessage", c.sending(c.ann, c.zoe, "once")),
+        ("Kv.Put", {"key": b64(c.tag), "value": b64("once"), "return_previous": True}),
+    )
+    for sequence, (method, request) in enumerate(writes, 1):
+        numbered = {"client_id": client_id, "sequence": sequence, "first_unacknowledged": 1}
+        keyed = {"idempotency_key": b64(f"{c.tag}{sequence:016}")}
+        for request_id in (numbered, numbered, keyed, keyed):
+            await c.do(method, **request, request_id=request_id)
+    await c.refused("Kv.Put", key=b64("another write"), request_id=keyed)
+
+
+async def erasure(c: Cast) -> None:
+    await c.send(c.zoe, c.ann, "last-picture", await c.upload(c.zoe, "last"))
+    await c.do("Session.RevokeSessions", user_id=c.zoe)
+    await c.do("Session.RegisterDevice", user_id=c.nobody, device_id="phone")
+    for user in (c.zoe, c.zoe, c.eve, c.nobody):
+        await c.do("Admin.EraseUser", user_id=user, note="on request")
+    await c.do("Session.RegisterDevice", user_id=c.eve, device_id="phone")
+    await c.send(c.ann, c.eve, "to-a-new-eve")
+    await c.send(c.ann, c.team, "goodbye")
+
+
+CHAPTERS = (
+    *(contacts, sessions, prekeys, messages, edits, media, read_markers),
+    *(push, queues, groups, retention, request_ids, erasure),
+)
+
+
+async def auth(c: Cast) -> None:
+    """Leaves a role, so that revocations are recorded from here on."""
+    grants = [{"access": "ACCESS_READ", "users": "*"}]
+    for name in ("kept", "gone", "gone"):
+        await c.do("Auth.UpdateRole", role={"name": name, "grants": grants})
+        await c.do("Auth.UpdatePrincipal", principal={"name": name, "roles": [name]})
+    await c.refused("Auth.UpdatePrincipal", principal={"name": "kept", "roles": ["none"]})
+    await c.refused("Auth.CreateToken", principal="none", sha256=b64("0" * 32))
+    for number, principal in enumerate(("gone", "kept", "kept")):
+        secret = {"sha256": b64(f"{number:032}"), "expire_time": c.at(DAY_S)}
+        token = await c.do("Auth.CreateToken", principal=principal, **secret)
+    await c.do("Auth.DeleteToken", token_id=token["token_id"])
+    await c.do("Auth.DeleteRole", role="gone")
+    await c.do("Auth.DeletePrincipal", principal="gone")
+    await c.refused("Auth.DeleteRole", role="gone")
+    await c.refused("Auth.DeletePrincipal", principal="gone")
+    await c.refused("Auth.DeleteIssuer", issuer="gone")
+    for audience in ("chat", "talk"):
+        await c.do("Auth.UpdateIssuer", issuer={"name": "gone", "audience": audience, "jwks": JWKS})
+    await c.do("Auth.DeleteIssuer", issuer="gone")
+
+
+async def before_the_hold(c: Cast) -> None:
+    """Follows `introduce`, and prepares `while_held`."""
+    await c.send(c.ann, c.bob, "removed", await c.upload(c.ann, "removed"))
+    await c.send(c.ann, c.bob, "withdrawn", await c.upload(c.ann, "withdrawn"))
+
+
+async def while_held(c: Cast) -> None:
+    """Causes every cross-shard effect that a command can, and needs none of them to be delivered."""
+    own = {"sender_device_id": "phone", "request_receipt": True}
+    for number, to in itertools.product(range(3), (c.bob, c.team)):
+        await c.send(c.ann, to, f"waiting-{number}", own, copy_to_sender=True)
+    for text in ("crossing", "withdrawn-reply"):
+        await c.send(c.bob, c.ann, text)
+    await c.do("Message.DeleteMessage", **c.message(c.bob, c.ann, "withdrawn-reply"))
+    await c.send(c.ann, c.team, "scheduled", deliver_time=c.at(DAY_S), keep_history=False)
+    for to in (c.bob, c.team):
+        await c.do("Message.EditMessage", **c.message(c.ann, to, "waiting-1"), payload=b64("corrected"))
+        await c.send(c.ann, to, "regret")
+        await c.do("Message.DeleteMessage", **c.message(c.ann, to, "regret"))
+    await c.send(c.ann, c.bob, "picture", await c.upload(c.ann, "picture"))
+    await c.send(c.ann, c.bob, "gone", await c.upload(c.ann, "gone"))
+    for media_id in ("removed", "gone"):
+        await c.do("Media.DeleteMedia", user_id=c.ann, media_id=media_id)
+    for talk in ({"peer_id": c.ann}, {"group_id": c.team}):
+        last = (await c.do("History.GetConversation", user_id=c.bob, **talk))["conversation"]["last_entry"]
+        await c.do("History.MarkRead", user_id=c.bob, **talk, through_revision=last["revision"])
+    await c.do("Message.AcknowledgeMessages", user_id=c.bob, device_id="tablet", through_seq=3)
+    entries = (await c.do("History.ListHistory", user_id=c.ann, peer_id=c.bob))["entries"]
+    (revision,) = (each["revision"] for each in entries if each["message"]["message_id"] == "withdrawn")
+    await c.do("Message.DeleteMessage", **c.message(c.ann, c.bob, "withdrawn"), revision=revision)
+    await c.do("Group.CreateGroup", group={"group_id": c.club}, owner_id=c.ann, member_ids=[c.bob, c.zoe])
+    await c.do("Group.RemoveGroupMembers", group_id=c.club, user_ids=[c.zoe])
+    lease_id = (await c.do("Lease.GrantLease", ttl_ms=DAY_S * 1_000))["lease"]["lease_id"]
+    await c.do("Session.OpenSession", user_id=c.eve, device_id="phone", lease_id=lease_id)
+    await c.do("Session.RevokeSessions", user_id=c.eve)
+    await c.do("Admin.EraseUser", user_id=c.eve)

@@ -1,0 +1,151 @@
+"""A recorded messenger: running its nodes at a chosen time, and reading what its users see."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import signal
+import tarfile
+import time
+from collections import defaultdict
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import grpc
+
+from kvraft.tls.credentials import CallerCredentials
+from tests.cluster.cells import Cells
+from tests.golden import record
+from tests.golden.chapters import DEVICES, Cast
+from tests.golden.story import GOLDEN
+
+ARCHIVES = sorted(GOLDEN.glob("messengers/*/*.tar.xz"))
+HOLD_S = 60
+FLAGS = ("--segment-bytes=1048576", "--flush-interval-ms=600000", f"--erasure-delay-ms={1 << 40}")
+"""The logs stay complete, and a killed node has to replay their end."""
+
+
+def pack(directory: Path, archive: Path) -> None:
+    """The logs and facts come first, so that reading them is fast."""
+    with tarfile.open(archive, "w:xz", preset=9) as opened:
+        for each in sorted(directory.iterdir(), reverse=True):
+            opened.add(each, each.name)
+
+
+def name_of(archive: Path) -> str:
+    return f"{archive.parent.name}-{archive.name.partition('.')[0]}"
+
+
+def facts_of(archive: Path) -> dict[str, Any]:
+    with tarfile.open(archive) as opened:
+        return json.load(opened.extractfile(next(each for each in opened if each.name == "facts.json")))
+
+
+class Messenger:
+    """One secured node, or two cells of one node each without TLS."""
+
+    def __init__(self, directory: Path, kind: str) -> None:
+        self.is_sharded = kind == "sharded"
+        self.cells = Cells(directory, cells=1 + self.is_sharded, flags=FLAGS, auth=not self.is_sharded)
+        self.ahead_s = dict.fromkeys(self.cells.clusters, 0)
+        """How far each cell's clock is ahead."""
+        self._channels: dict[str, grpc.aio.Channel] = {}
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[Messenger]:
+        """Kills the nodes at the end. The caller starts them."""
+        async with contextlib.AsyncExitStack() as stack:
+            for cluster in self.cells:
+                stack.push_async_exit(cluster)
+            stack.push_async_callback(self._disconnect)
+            yield self
+
+    def time_s(self, cell_id: int = 0) -> float:
+        return time.time() + self.ahead_s[cell_id]
+
+    async def start(self, time_s: float, *cell_ids: int) -> None:
+        """Starts or restarts some or all cells, with their clocks set to a time."""
+        cell_ids = cell_ids or tuple(self.cells.clusters)
+        await self.stop(signal.SIGTERM, *cell_ids)
+        for cell_id in cell_ids:
+            self.ahead_s[cell_id] = int(time_s - time.time())
+            self.cells[cell_id].programs[1] = ["wrong_clock.py", str(self.ahead_s[cell_id])]
+            self.cells[cell_id].start(1)
+        await asyncio.gather(*(self.cells[cell_id].leader() for cell_id in cell_ids))
+
+    async def stop(self, number: signal.Signals, *cell_ids: int) -> None:
+        await self._disconnect()
+        for cluster in (self.cells[cell_id] for cell_id in cell_ids or self.cells.clusters):
+            if cluster.processes:
+                cluster.signal(1, number)
+                await cluster.ended(1)
+
+    async def _disconnect(self) -> None:
+        while self._channels:
+            await self._channels.popitem()[1].close()
+
+    def cast(self, tag: str, near: int, far: int) -> Cast:
+        return Cast(tag, near, far, self.call, self.time_s)
+
+    async def call(self, method: str, request: dict[str, Any], user: str = "") -> Any:
+        """Calls cell 0 as the administrator, or as an end user if it is secured."""
+        if user not in self._channels:
+            self._channels[user] = self._connect(user)
+        return await record.call(self._channels[user], method, request)
+
+    def _connect(self, user: str) -> grpc.aio.Channel:
+        home, options = self.cells[0], [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+        if home.auth is None:
+            return grpc.aio.insecure_channel(home.endpoints, options)
+        credentials = CallerCredentials(home.tls if user else home.auth.admin_tls).current
+        if user:
+            token = grpc.access_token_call_credentials(home.user_token(user, issued_s=int(self.time_s())))
+            credentials = grpc.composite_channel_credentials(credentials, token)
+        return grpc.aio.secure_channel(home.endpoints, credentials, options)
+
+    async def seen_by(self, user: str) -> dict[str, Any]:
+        """Returns a user's data, without what depends on the timing of cross-shard delivery or on a restore:
+        revisions, sequence numbers, and the order between conversations."""
+
+        async def listed(method: str, field: str, **request: Any) -> list[Any]:
+            response = await self.call(method, {"user_id": user, **request})
+            assert response.get("error") in (None, "NOT_FOUND"), (method, user, response)
+            assert not response.get("more"), (method, user)
+            assert not response.get("next_page_token"), (method, user)
+            return response.get(field, [])
+
+        seen: dict[str, Any] = defaultdict(list)
+        for device in DEVICES:
+            for each in await listed(
+                "Message.PullMessages", "deliveries", device_id=device, max_messages=256
+            ):
+                message = each["message"]
+                origin = message.get("group_id") or f"{message['sender_id']} to {message['user_id']}"
+                seen[f"queue of {device}: {origin}"].append(_described(message))
+        for each in await listed("History.ListConversations", "conversations"):
+            talk = {field: each[field] for field in ("peer_id", "group_id") if field in each}
+            name = " ".join(talk.values())
+            entries = await listed("History.ListHistory", "entries", **talk, page_size=1_000)
+            seen[f"history: {name}"] = [[_described(entry["message"]), entry["deleted"]] for entry in entries]
+            markers = await listed("History.GetConversation", "read_markers", **talk)
+            seen[f"read: {name}"] = [each["unread_count"], markers]
+        seen["groups"] = [
+            [each["group_id"], each["role"]] for each in await listed("Group.ListUserGroups", "groups")
+        ]
+        seen["files"] = [
+            [each["media_id"], each["references"]] for each in await listed("Media.ListMedia", "media")
+        ]
+        seen["push tokens"] = [each["token"] for each in await listed("Push.ListPushTokens", "tokens")]
+        seen["settings"] = await listed("Settings.GetUserSettings", "settings")
+        return dict(seen)
+
+
+def _described(message: dict[str, Any]) -> str:
+    if event := message.get("event"):
+        ((kind, detail),) = event.items()
+        return f"{kind} {detail.get('message_id', '')}{detail.get('change', '')}"
+    if message["content_type"] == "CONTENT_TYPE_RECEIPT":
+        return "receipt"
+    return f"{message['message_id']} {message['payload']}"

@@ -1,0 +1,210 @@
+"""Records `chapters` on one cell and on two: `python -m tests.golden.record_messenger FOLDER`.
+
+`single.tar.xz` and `sharded.tar.xz` each hold:
+
+    cellN/node1   a data directory after kill -9; on two cells, with waiting outbox entries
+    media         the media store
+    backup        a backup of the same state
+    logs/cellN    the log, continued until those entries were delivered and all data had expired (`logs`)
+    facts.json    the time of the kill, the final digests, and what users saw after the delivery
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import io
+import json
+import shutil
+import signal
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from kvraft.api.limits import NUMBER_MAX
+from kvraft.backup import cell_set, parts
+from tests.cluster.harness import eventually
+from tests.golden import chapters, logs
+from tests.golden.chapters import DAY_S, Cast
+from tests.golden.messenger import HOLD_S, Messenger, pack
+
+HOST = "127.3.0.1"
+"""The shard map keeps the recorded addresses, so they must not be those of another test's nodes."""
+HOLD_ID = 1
+WEEK_S = 7 * DAY_S
+"""The interval at which a member asks the cell of a group how much of its history is left."""
+
+
+async def _settle(m: Messenger) -> None:
+    if m.is_sharded and (await m.cells.shard_map()).version:
+        await m.cells.settled()
+
+
+async def _run(m: Messenger, cast: Cast, *chosen: Any) -> None:
+    for chapter in chosen:
+        await chapter(cast)
+        await _settle(m)
+
+
+async def _pass_time(m: Messenger, time_s: float) -> None:
+    """Restarts at a later time, and waits until everything that was due has happened."""
+    await m.start(time_s)
+    await _quiet(m)
+
+
+async def _quiet(m: Messenger) -> None:
+    revisions = [None]
+
+    async def is_quiet() -> bool:
+        await asyncio.sleep(2)  # several rounds of the leaders' periodic tasks
+        revisions.append([(await cluster.status(1)).header.revision for cluster in m.cells])
+        return revisions[-1] == revisions[-2]
+
+    await eventually(is_quiet, "nothing changes")
+
+
+async def _hold(m: Messenger) -> None:
+    await m.cells.call("HoldCells", hold_id=HOLD_ID, duration={"seconds": HOLD_S})
+
+
+async def _change_old_messages(c: Cast) -> None:
+    """They are found in the history, because their deduplication records have expired."""
+    for talk, to in (({"peer_id": c.bob}, c.bob), ({"group_id": c.team}, c.team)):
+        entries = (await c.do("History.ListHistory", user_id=c.ann, **talk))["entries"]
+        (revision,) = (each["revision"] for each in entries if each["message"]["message_id"] == "trims")
+        target = c.message(c.ann, to, "trims") | {"revision": revision}
+        await c.do("Message.EditMessage", **target, payload=chapters.b64("much later"))
+        await c.do("Message.DeleteMessage", **target)
+
+
+async def _shard(m: Messenger) -> list[Cast]:
+    """Adds cell 1 and moves half of the shards there, and later some back and forth."""
+    await m.cells.add(1)
+    for undo in (False, True):
+        await m.cells.call("DrainCell", cell_id=1, undo=undo)
+    await m.cells.spread()
+    casts = [m.cast("b", 0, 1), m.cast("c", 1, 0)]
+    for cast in casts:
+        await _run(m, cast, chapters.introduce, *chapters.CHAPTERS)
+    for name in (casts[0].bob, casts[1].team):
+        await m.cells.move(name, 0)
+    await casts[0].send(casts[0].ann, casts[0].bob, "moved")
+    for name in (casts[0].bob, casts[1].team):
+        await m.cells.move(name, 1)
+    return casts
+
+
+async def _leave_entries_waiting(m: Messenger, casts: list[Cast], checked_s: float) -> None:
+    """Holds the cells, and causes every effect. Members last asked about their groups at `checked_s`."""
+    await m.start(checked_s + WEEK_S - 15)
+    await _hold(m)
+    await asyncio.sleep(checked_s + WEEK_S + 10 - m.time_s())
+    await _hold(m)
+    # Only the hold of cell 1 expires, so its responses to these questions have to wait.
+    await m.start(m.time_s(1) + HOLD_S + 1, 1)
+    await _quiet(m)
+    await _hold(m)
+    await m.start(m.time_s() + 30, 0)  # the members of the latest groups ask
+    for cast in casts:
+        await _hold(m)
+        await chapters.while_held(cast)
+    await _hold(m)
+    await _quiet(m)
+
+
+async def _tell(m: Messenger) -> list[Cast]:
+    await m.start(m.time_s())
+    await m.cells[0].provision()
+    casts = [m.cast("a", 0, 1)]
+    await _run(m, casts[0], chapters.auth, chapters.introduce, *chapters.CHAPTERS)
+    async with m.cells.admin() as admin:
+        assert [line async for line in admin.admin.export_user(casts[0].ann, note="an audit entry")]
+    if m.is_sharded:
+        casts += await _shard(m)
+    await _settle(m)
+    checked_s = m.time_s() + WEEK_S + DAY_S
+    await _pass_time(m, checked_s)
+    for cast in casts:
+        await _run(m, cast, _change_old_messages)
+    await _pass_time(m, max(m.time_s(), checked_s + 40))
+    late = [m.cast("d", 0, 1), m.cast("e", 1, 0)][: len(m.ahead_s)]
+    for cast in late:
+        await _run(m, cast, chapters.introduce, chapters.before_the_hold)
+    if m.is_sharded:
+        await _leave_entries_waiting(m, late, checked_s)
+    else:
+        await _run(m, late[0], chapters.while_held)
+        await _quiet(m)
+    return casts + late
+
+
+async def _back_up(m: Messenger, path: Path) -> None:
+    """Writes what `kvctl backup create` does, but under the hold that is already in effect."""
+    files = []
+    for cluster in m.cells:
+        async with cluster.admin() as admin:
+            files.append(b"".join([chunk.data async for chunk in admin.cluster.backup()]))
+    _save(files, path)
+
+
+def _save(files: list[bytes], path: Path) -> None:
+    if len(files) == 1:
+        path.write_bytes(files[0])
+        return
+    path.mkdir()
+    for cell_id, data in enumerate(files):
+        (path / cell_set.file_name(cell_id)).write_bytes(data)
+    saved = {
+        cell_id: parts.verify(io.BytesIO(data), None, lambda _: None) for cell_id, data in enumerate(files)
+    }
+    (path / cell_set.MANIFEST).write_bytes(cell_set.manifest_of(HOLD_ID, saved))
+
+
+async def _record(m: Messenger, kept: Path) -> None:
+    casts = await _tell(m)
+    await _back_up(m, kept / "backup")
+    await m.stop(signal.SIGKILL)
+    facts: dict[str, Any] = {"time": int(max(map(m.time_s, m.ahead_s))) + 1, "digests": {}}
+    shutil.copytree(m.cells.directory / "media", kept / "media")
+    for cell_id, cluster in m.cells.clusters.items():
+        shutil.copytree(cluster.data_directory(1), kept / f"cell{cell_id}" / "node1")
+
+    await _pass_time(m, facts["time"] + 2 * HOLD_S)
+    await _settle(m)
+    facts["users"] = {user: await m.seen_by(user) for cast in casts for user in cast.users}
+    await _pass_time(m, m.time_s() + 400 * DAY_S)  # everything expires
+    digests = [(await cluster.status(1)).state_digest for cluster in m.cells]
+    await m.stop(signal.SIGKILL)
+    (kept / "logs").mkdir()
+    for cell_id, cluster in m.cells.clusters.items():
+        entries, state = list(logs.of_node(cluster.data_directory(1))), logs.DigestedState()
+        (kept / "logs" / f"cell{cell_id}").write_bytes(logs.encode(entries, state))
+        assert state.digest & NUMBER_MAX == digests[cell_id], "the replay differs from the node"
+        facts["digests"][f"logs/cell{cell_id}"] = state.digest
+    (kept / "facts.json").write_text(json.dumps(facts, indent=1))
+
+
+async def _archive(kind: str, directory: Path, folder: Path) -> None:
+    m, kept = Messenger(directory / "nodes", kind), directory / "kept"
+    kept.mkdir()
+    for cluster in m.cells if m.is_sharded else ():
+        member = cluster.members[1]
+        moved = {name: getattr(member, name) for name in ("client_address", "peer_address")}
+        cluster.members[1] = dataclasses.replace(
+            member, **{name: address.replace("127.0.0.1", HOST) for name, address in moved.items()}
+        )
+    async with m.running():
+        await _record(m, kept)
+    pack(kept, folder / f"{kind}.tar.xz")
+
+
+def main(folder: Path) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    for kind in ("single", "sharded"):
+        with tempfile.TemporaryDirectory() as path:
+            asyncio.run(_archive(kind, Path(path), folder))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
