@@ -27,6 +27,8 @@ ACCEPTED = {
     # These files re-export the types that moved; `test_proto_builds` checks that no name is lost.
     "0.3.0": re.compile(
         r'^kvraft/v1/(history|media|push|settings)\.proto:.* (message|enum) "[\w.]+" was deleted from file'
+        # The name that was the default while the file defined `Media`.
+        r'|"java_outer_classname" changed from "" to "MediaOuterClass"'
     ),
 }
 

@@ -13,6 +13,8 @@ from kvraft.v1 import contact_pb2, push_pb2
 from tests.sim.chat.commands import DEVICES, GROUP, USERS
 from tests.sim.history import Violation
 
+_PUSH_REQUESTS = [method.input_type for method in push_pb2.DESCRIPTOR.services_by_name["PushService"].methods]
+
 
 @dataclass
 class Entry:
@@ -294,4 +296,4 @@ def _is_ours(request) -> bool:
     """Returns whether a command is one of `Commands`, and not of another workload in the same run."""
     request = getattr(request, "message", None) or getattr(request, "group", None) or request
     names = getattr(request, "user_id", ""), getattr(request, "group_id", "")
-    return names[0] in USERS or names[1] == GROUP or type(request).__module__ == push_pb2.__name__
+    return names[0] in USERS or names[1] == GROUP or request.DESCRIPTOR in _PUSH_REQUESTS

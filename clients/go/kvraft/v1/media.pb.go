@@ -843,8 +843,8 @@ const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12d\n" +
 	"\vDeleteMedia\x12\x1d.kvraft.v1.DeleteMediaRequest\x1a\x1e.kvraft.v1.DeleteMediaResponse\"\x16\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x02(\x02\x90\x02\x02\x12i\n" +
-	"\x0fAdoptMediaStore\x12!.kvraft.v1.AdoptMediaStoreRequest\x1a\".kvraft.v1.AdoptMediaStoreResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
+	"\x0fAdoptMediaStore\x12!.kvraft.v1.AdoptMediaStoreRequest\x1a\".kvraft.v1.AdoptMediaStoreResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02BD\n" +
+	"\rdev.kvraft.v1B\x0fMediaOuterClassP\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
 
 var (
 	file_kvraft_v1_media_proto_rawDescOnce sync.Once
