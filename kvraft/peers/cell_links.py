@@ -21,6 +21,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import directory
 from kvraft.machine.results import Answer
 from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.retry import PATIENCE_S
 from kvraft.node.cells.tunnel import Tunnel
 from kvraft.peers import cell_answers, cell_tunnel, channels
 from kvraft.tls.credentials import CallerCredentials
@@ -29,7 +30,7 @@ from kvraft.wire.transports import TransportSetting
 CALL_S = 3.0
 """The deadline of one attempt."""
 PROBE_S = 0.5
-"""The same for a cell that has been failing for longer than that."""
+"""The shortest deadline. That of a failing cell otherwise ends with the callers' patience."""
 CONNECT_S = 0.5
 ACCEPT_S = 2.0
 """How long a node may go without accepting any tunnel while one waits."""
@@ -44,6 +45,7 @@ class _Cell:
     addresses: list[str] = field(default_factory=list)
     preferred: str = ""
     failing_since_s: float | None = None
+    replied_s: float = 0.0
 
 
 class CellLinks:
@@ -95,12 +97,12 @@ class CellLinks:
     async def tunnel(self, cell_id: int, first: cell_peer_pb2.TunnelRequest) -> Tunnel:
         address, _ = await self.connect(cell_id)
         first.opening.envelope.CopyFrom(self.envelope(cell_id))
-        tunnel = self._tunnels.open(cell_id, address, first)
+        tunnel, started_s = self._tunnels.open(cell_id, address, first), time.monotonic()
         try:
             try:
                 reply = await self._acceptance(tunnel, address)
             except (RequestError, TimeoutError):
-                self.note_failure(cell_id, address)
+                self.note_failure(cell_id, address, started_s)
                 raise RequestError.of(Reason.NO_LEADER, f"cell {cell_id} did not accept the call") from None
             self.note_reply(cell_id, address, reply)
         except BaseException:
@@ -156,7 +158,7 @@ class CellLinks:
 
     async def connect(self, cell_id: int) -> tuple[str, CellPeerServiceStub]:
         """Returns a node of a cell that accepts connections. Raises RequestError."""
-        cell = self._cell(cell_id)
+        cell, started_s, had_patience = self._cell(cell_id), time.monotonic(), self._patience_s(cell_id) > 0
         for _ in cell.addresses:
             address = cell.preferred = cell.preferred or cell.addresses[0]
             if address not in self._stubs:
@@ -167,7 +169,9 @@ class CellLinks:
                 async with asyncio.timeout(CONNECT_S):
                     await channel.channel_ready()
             except (TimeoutError, grpc.aio.BaseError):
-                self.note_failure(cell_id, address)
+                self.note_failure(cell_id, address, started_s)
+                if had_patience and self._patience_s(cell_id) <= 0:
+                    break
             else:
                 return address, stub
         remedy = "" if cell.addresses else "; after a restore, record the addresses with `kvctl cell add`"
@@ -177,12 +181,11 @@ class CellLinks:
         """Makes one unary call, whose messages have an `envelope` and a `reply`. Raises RequestError."""
         address, stub = await self.connect(cell_id)
         request.envelope.CopyFrom(self.envelope(cell_id))
-        failing_s = self.failing_since_s(cell_id)
-        is_down = failing_s is not None and time.monotonic() - failing_s > CALL_S
+        started_s, timeout_s = time.monotonic(), max(PROBE_S, min(CALL_S, self._patience_s(cell_id)))
         try:
-            response = await getattr(stub, method)(request, timeout=PROBE_S if is_down else CALL_S)
+            response = await getattr(stub, method)(request, timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
-            self.note_failure(cell_id, address)
+            self.note_failure(cell_id, address, started_s)
             what = f"the call to cell {cell_id} failed with {error.code().name}"
             raise (
                 errors.outcome_unknown(what) if changes_state else RequestError.of(Reason.NO_LEADER, what)
@@ -190,22 +193,27 @@ class CellLinks:
         self.note_reply(cell_id, address, response.reply)
         return response
 
+    def _patience_s(self, cell_id: int) -> float:
+        """Returns the time until a cell counts as down, unless it replies."""
+        since_s = self.failing_since_s(cell_id)
+        return PATIENCE_S if since_s is None else since_s + PATIENCE_S - time.monotonic()
+
     def note_reply(self, cell_id: int, address: str, reply: CellReply) -> None:
         """Learns a cell's leader from a reply. Raises its error, if it has one."""
         cell, error = self._cell(cell_id), cell_answers.error_of(reply)
         if error is not None and error.reason.action == "repeat elsewhere":
             self.note_failure(cell_id, address)
         elif error is None or error.applied == "no":
-            cell.failing_since_s = None
+            cell.failing_since_s, cell.replied_s = None, time.monotonic()
         if reply.leader_address in cell.addresses and (error is None or error.reason is Reason.NOT_LEADER):
             cell.preferred = reply.leader_address
         if error is not None:
             raise error
 
-    def note_failure(self, cell_id: int, address: str) -> None:
-        """Makes the next call to a cell try another node."""
+    def note_failure(self, cell_id: int, address: str, started_s: float | None = None) -> None:
+        """Makes the next call to a cell try another node. `started_s`: when a call without a reply began."""
         cell = self._cell(cell_id)
-        cell.failing_since_s = cell.failing_since_s or time.monotonic()
+        cell.failing_since_s = cell.failing_since_s or max(cell.replied_s, started_s or time.monotonic())
         if cell.preferred == address and address in cell.addresses:
             cell.preferred = cell.addresses[(cell.addresses.index(address) + 1) % len(cell.addresses)]
 

@@ -20,7 +20,6 @@ from kvraft.machine.results import ListResult
 from kvraft.node.serving import Serving
 from kvraft.rpc import batch_call, pipeline_requests
 from kvraft.rpc.calls import CALL
-from kvraft.rpc.cells.retries import read_home
 from kvraft.rpc.context import Context
 from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.failures import request_error_of
@@ -165,7 +164,7 @@ class PipelineServicer:
         check_consistency(batch.consistency, batch.min_revision)
         await outbox.until_room()
         self._node.cells.proxied["read"] += 1
-        found = await read_home(self._node, [keys.KV + key for key in batch.keys])
+        found = await self._node.cells.read_home([keys.KV + key for key in batch.keys])
         _verify_batch()
         bytes_left = pipeline_requests.RESPONSE_BYTES_MAX
         for key, row in zip(batch.keys, found.rows, strict=False):

@@ -2,6 +2,8 @@
 
 cells         the entry point: `Serving.cells`
 router        sends each command to the cell that owns it
+retry         the retry loop for reaching a cell
+breaker       fails calls to a cell that is down at once
 remote_rows   reads rows of other cells
 endpoint      serves the calls of other cells
 tunnel        the interface that carries a client's call to another cell

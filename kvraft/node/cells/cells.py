@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Protocol, TypeVar
 
+from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
@@ -31,9 +32,11 @@ from kvraft.machine.users import keys
 from kvraft.machine.users.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.cells import host, router
+from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.endpoint import Endpoint
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.remote_rows import RemoteRows
+from kvraft.node.cells.retry import Retries
 from kvraft.node.cells.tunnel import Handler, Tunnel
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.proposals import OnAnswer
@@ -42,7 +45,8 @@ from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
 
 T = TypeVar("T")
-_RETRY_S = 0.05
+_REFRESH_S = 0.05
+"""How long a retry waits for the map of cell 0."""
 
 
 class Links(Protocol):
@@ -82,6 +86,7 @@ class Cells:
         self.cell_id = 0
         """As configured."""
         self.endpoint = Endpoint(node, lambda: self.cell_id, AddressBook(Configuration(), {}))
+        self.breaker = Breaker(self)
         self.freeze_seconds = Histogram(REQUEST_SECONDS)
         self.proxied = Counter[str]()
         """Calls to other cells for clients, by kind."""
@@ -111,6 +116,10 @@ class Cells:
         return RequestError.of(
             Reason.NO_LEADER, f"cell {self.cell_id} has not been added with `kvctl cell add`"
         )
+
+    @property
+    def node_refusal(self) -> RequestError | None:
+        return errors.shutting_down() if self._node.replica.stopping else self._node.refusal
 
     @property
     def has_frozen_shards(self) -> bool:
@@ -148,9 +157,11 @@ class Cells:
             self._map = shard_map
 
     async def refresh_map(self) -> None:
+        if not self.is_sharded:
+            return
         if self._refreshing is None or self._refreshing.done():
-            self._refreshing = self._spawn(self._read_map())
-        await asyncio.wait((self._refreshing,), timeout=_RETRY_S)
+            self._refreshing = self.spawn(self._read_map())
+        await asyncio.wait((self._refreshing,), timeout=_REFRESH_S)
 
     async def _read_map(self) -> None:
         with suppress(RequestError):
@@ -174,15 +185,11 @@ class Cells:
         times. Raises RequestError."""
         if not self.is_sharded:
             return read(self.state)
-        deadline_s = self.now_s() + router.PATIENCE_S
-        while True:
-            try:
-                return await RemoteRows(self, is_fresh=True).run(read)
-            except RequestError as error:
-                if error.reason.action == "give up" or self.now_s() >= deadline_s:
-                    raise
-            await self.refresh_map()
-            await self.wait(_RETRY_S)
+        return await Retries(self).run(lambda: RemoteRows(self, is_fresh=True).run(read))
+
+    async def read_home(self, row_keys: list[bytes]) -> ReadRowsResponse:
+        """Reads rows of cell 0, and its revision, linearizably. Raises RequestError."""
+        return await Retries(self).run(lambda: self.read_rows(0, ReadRowsRequest(keys=row_keys)))
 
     # --- writes ---------------------------------------------------------------------------------
 
@@ -195,9 +202,11 @@ class Cells:
             except RequestError as error:
                 on_answer(error)
 
-        self._spawn(run())
+        self.spawn(run())
 
-    def _spawn(self, call: Awaitable[None]) -> asyncio.Task[None]:
+    def spawn(self, call: Awaitable[None]) -> asyncio.Task[None]:
+        """Runs a call in the background."""
+
         async def run() -> None:
             try:
                 await call
@@ -222,12 +231,14 @@ class Cells:
     async def propose(self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
         if cell_id == self.cell_id:
             return await self.endpoint.propose(command, grows_state=grows_state, work=work)
-        return await self.links.propose(cell_id, command, grows_state=grows_state)
+        return await self.breaker.call(
+            cell_id, lambda: self.links.propose(cell_id, command, grows_state=grows_state)
+        )
 
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
         if cell_id == self.cell_id:
             return await self.endpoint.read_rows(request)
-        return await self.links.read_rows(cell_id, request)
+        return await self.breaker.call(cell_id, lambda: self.links.read_rows(cell_id, request))
 
     async def describe(self, cell_id: int) -> CellStatus:
         response = await (
@@ -256,9 +267,6 @@ class Cells:
     @staticmethod
     def random_key() -> bytes:
         return secrets.token_bytes(16)
-
-    def failing_since_s(self, cell_id: int) -> float | None:
-        return None if cell_id == self.cell_id else self.links.failing_since_s(cell_id)
 
     @staticmethod
     async def together(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:

@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
-from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
@@ -23,30 +22,20 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.node.cells.host import Host
 from kvraft.node.cells.remote_rows import RemoteRows
+from kvraft.node.cells.retry import Retries, RetryHost, in_doubt
 from kvraft.node.refusals import request_error
 from kvraft.v1 import push_pb2
 
-PATIENCE_S = 4.0
-"""How long a command waits for its cell: longer than an election, and shorter than a client's deadline."""
-_RETRY_S_MIN, _RETRY_S_MAX = 0.01, 0.2
 _ELSEWHERE = (Reason.SHARD_MOVED, Reason.SHARD_MOVING)
 
 
-class RoutingHost(Host, Protocol):
+class RoutingHost(Host, RetryHost, Protocol):
     """A node that accepts clients' writes."""
 
     proxied: Counter[str]
 
     def random_key(self) -> bytes:
         """Returns 16 random bytes."""
-        ...
-
-    def failing_since_s(self, cell_id: int) -> float | None:
-        """Returns since when every call to a cell has failed."""
-        ...
-
-    async def refresh_map(self) -> None:
-        """Tries to get a newer map from cell 0."""
         ...
 
     async def together(self, calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
@@ -93,7 +82,6 @@ class _Write:
         self._errors: dict[int, RequestError] = {}
         """Of the commands without an answer, the last error."""
         self._in_doubt: set[int] = set()
-        self._started_s = host.now_s()
 
     async def run(self) -> Answer:
         host, routed = (
@@ -132,29 +120,17 @@ class _Write:
             # Cell 0 applies no user data under a request ID.
             self._command.idempotency_key = self._host.random_key()
             data = self._command.SerializeToString()
-        delay_s, is_in_doubt = _RETRY_S_MIN, False
-        while True:
-            self._host.proxied["write"] += self._host.cell_id != 0
-            try:
-                return await self._host.propose(0, data, grows_state=self._grows_state)
-            except RequestError as error:
-                is_in_doubt |= error.applied == "unknown"
-                if (
-                    self._host.cell_id == 0
-                    or (is_in_doubt and not is_repeatable)
-                    or not self._may_retry(0, error)
-                ):
-                    raise (_in_doubt(error) if is_in_doubt else error) from None
-            await self._host.wait(delay_s)
-            delay_s = min(2 * delay_s, _RETRY_S_MAX)
 
-    def _may_retry(self, cell_id: int | None, error: RequestError) -> bool:
-        failing_s = None if cell_id is None else self._host.failing_since_s(cell_id)
-        since_s = self._started_s if failing_s is None else min(failing_s, self._started_s)
-        return error.reason.action != "give up" and self._host.now_s() < since_s + PATIENCE_S
+        async def attempt() -> Answer:
+            self._host.proxied["write"] += self._host.cell_id != 0
+            return await self._host.propose(0, data, grows_state=self._grows_state)
+
+        if self._host.cell_id == 0:
+            return await attempt()
+        return await Retries(self._host).run(attempt, is_idempotent=is_repeatable)
 
     async def _in_shards(self, pending: list[int]) -> None:
-        host, delay_s = self._host, _RETRY_S_MIN
+        host, retries = self._host, Retries(self._host)
         for at in pending:
             if self._shards[at] == shards.FEED:
                 await self._in_feeds(at)
@@ -165,39 +141,38 @@ class _Write:
                 by_cell.setdefault(owners[self._shards[at] or 0], []).append(at)
             retried: list[int] = []
             await host.together(
-                [self._attempt_of(cell_id, each, retried) for cell_id, each in by_cell.items()]
+                [self._attempt_of(cell_id, each, retried, retries) for cell_id, each in by_cell.items()]
             )
             pending = sorted(retried)
-            if any(at in self._errors for at in pending):
-                if any(self._errors[at].reason in _ELSEWHERE for at in pending if at in self._errors):
-                    await host.refresh_map()
-                await host.wait(delay_s)
-                delay_s = min(2 * delay_s, _RETRY_S_MAX / 4)
 
     def _attempt_of(
-        self, cell_id: int, positions: list[int], retried: list[int]
+        self, cell_id: int, positions: list[int], retried: list[int], retries: Retries
     ) -> Callable[[], Awaitable[None]]:
+        async def back_off(failed: list[int], error: RequestError) -> None:
+            if error.applied == "unknown":
+                self._in_doubt.update(failed)
+            try:
+                await retries.back_off(error)
+                retried.extend(failed)
+            except RequestError as final:
+                self._errors.update(dict.fromkeys(failed, final))
+
         async def attempt() -> None:
             try:
                 answers = await self._propose(cell_id, positions)
             except RequestError as error:
-                self._errors.update(dict.fromkeys(positions, error))
-                if error.applied == "unknown":
-                    self._in_doubt.update(positions)
-                if error.reason is not Reason.CALLER_CHANGED and self._may_retry(cell_id, error):
-                    retried.extend(positions)
+                await back_off(positions, error)
                 return
+            moved = []
             for at, answer in zip(positions, answers, strict=True):
-                self._errors.pop(at, None)
-                reason = answer.result.reason if isinstance(answer.result, Failed) else None
-                if reason is not None and reason in _ELSEWHERE:
-                    self._errors[at] = RequestError.of(reason)
-                    if self._may_retry(None, self._errors[at]):
-                        retried.append(at)
-                elif reason is Reason.TOO_MUCH_WORK:
+                if has_moved(answer):
+                    moved.append(at)
+                elif isinstance(answer.result, Failed) and answer.result.reason is Reason.TOO_MUCH_WORK:
                     retried.append(at)
                 else:
                     self._answers[at] = answer
+            if moved:
+                await back_off(moved, RequestError.of(Reason.SHARD_MOVED))
 
         return attempt
 
@@ -295,16 +270,4 @@ class _Write:
         return Answer(revision, ListResult(tuple(self._answers[at] for at in range(len(self._parts)))))
 
     def _failure(self, at: int) -> RequestError:
-        error = self._errors[at]
-        if at in self._in_doubt:
-            return _in_doubt(error)
-        # Released clients know no reason that concerns shards.
-        return errors.no_leader(int(PATIENCE_S * 1_000)) if error.reason in _ELSEWHERE else error
-
-
-def _in_doubt(error: RequestError) -> RequestError:
-    return (
-        error
-        if error.applied == "unknown"
-        else errors.outcome_unknown(f"a retry failed with {error.reason.name}")
-    )
+        return in_doubt(self._errors[at]) if at in self._in_doubt else self._errors[at]

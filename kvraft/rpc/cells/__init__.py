@@ -7,7 +7,6 @@ if it does not own the data, it returns SHARD_MOVED, and the first node retries 
     routes      which cell serves each RPC; start here
     router      runs a handler in the right cell
     lists       pages of lists that span all shards
-    retries     waiting for a cell or a moving shard
     proxy       the calling end of a forwarded call
     tunneled    its serving end
 """

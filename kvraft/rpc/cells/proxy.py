@@ -74,7 +74,8 @@ class Proxy:
             is_last=not method.client_streaming,
         )
         cells.proxied["stream" if method.server_streaming or method.client_streaming else "read"] += 1
-        tunnel, latest = await cells.links.tunnel(cell_id, first), call.latest
+        tunnel = await cells.breaker.call(cell_id, lambda: cells.links.tunnel(cell_id, first))
+        latest = call.latest
 
         def renew() -> None:
             if latest is not None and (token := latest.credentials.token) != first.opening.token:

@@ -16,9 +16,9 @@ from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.machine.shards import HOME
+from kvraft.node.cells.retry import Retries, for_client
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Forwarded, Proxy
-from kvraft.rpc.cells.retries import Retries, for_client
 from kvraft.rpc.cells.routes import Route, route_of
 from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context
@@ -75,8 +75,12 @@ class Router:
 
         `behavior` may raise SHARD_MOVED until it has sent a response or read a further request;
         `until_fresh` does so. `needs_leader` applies to other cells only. Raises RequestError."""
-        cells, retries = self.node.cells, None
-        while True:
+        cells, retries, started_s = self.node.cells, Retries(self.node.cells), None
+
+        async def attempt() -> Any:
+            nonlocal started_s
+            if started_s is not None:
+                _shorten_wait(request, cells.now_s() - started_s)
             forwarding, started_s = None, cells.now_s()
             try:
                 if cells.serves_shard(shard) or await self._has_arrived(shard):
@@ -89,15 +93,16 @@ class Router:
                 return await forwarding.run(cell_id, needs_leader)
             except RequestError as error:
                 if is_tunneled() or (forwarding is None and error.reason is not Reason.SHARD_MOVED):
-                    raise
+                    return error
                 if forwarding is not None and (forwarding.has_begun or error.applied != "no"):
-                    raise for_client(error) from None
-                if retries is None or (error.reason is Reason.SHARD_MOVED and cells.now_s() > started_s + 1):
-                    retries = Retries(self.node)  # a waiting pull may see several moves
-                await retries.pause(error)
-            if isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait"):
-                waited_ms = int((cells.now_s() - started_s) * 1_000)
-                request.wait.FromMilliseconds(max(0, request.wait.ToMilliseconds() - waited_ms))
+                    return for_client(error)
+                if error.reason is Reason.SHARD_MOVED and cells.now_s() > started_s + 1:
+                    retries.reset()  # a waiting pull may see several moves
+                raise
+
+        if isinstance(response := await retries.run(attempt), RequestError):  # one that must not be retried
+            raise response
+        return response
 
     async def _until_elected(self) -> None:
         """Serves a client that reads a lease only to wait for this cell's leader. Cell 0 may be down."""
@@ -111,6 +116,11 @@ class Router:
             return False
         await self.node.fresh()
         return cells.serves_shard(shard)
+
+
+def _shorten_wait(request: Any, waited_s: float) -> None:
+    if isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait"):
+        request.wait.FromMilliseconds(max(0, request.wait.ToMilliseconds() - int(waited_s * 1_000)))
 
 
 def _is_leader_lookup(context: Context) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -81,12 +82,14 @@ async def _in_cell(
     node: Serving, message: message_pb2.Message, cell_id: int, member_ids: list[str]
 ) -> HandOverResponse:
     request = HandOverRequest(message=message.SerializeToString(), member_ids=member_ids)
+    cells = node.cells
+    attempt = partial(cells.breaker.call, cell_id, lambda: cells.links.hand_over(cell_id, request))
     with suppress(TimeoutError, RequestError):
         async with asyncio.timeout(OTHER_CELLS_S):
             try:
-                return await node.cells.links.hand_over(cell_id, request)
+                return await attempt()
             except RequestError as error:
                 if error.reason is not Reason.NOT_LEADER:
                     raise
-            return await node.cells.links.hand_over(cell_id, request)  # the refusal named the leader
+            return await attempt()  # the refusal named the leader; nothing else is safe to retry
     return HandOverResponse()

@@ -27,7 +27,6 @@ from kvraft.machine.users import media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import SHARDS, MediaStore, StoreError
 from kvraft.node.serving import Serving
-from kvraft.rpc.cells.retries import read_anywhere
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.rules import invalid
 
@@ -52,6 +51,7 @@ class MediaKeeper:
 
     def __init__(self, node: Serving, settings: MediaSettings) -> None:
         self._node = node
+        self.cells = node.cells
         self.settings = settings
         self.store = MediaStore(settings)
         self.counts = Counter[str]()
@@ -80,15 +80,15 @@ class MediaKeeper:
     async def is_in_use(self, user_id: str, media_id: str, object_name: bytes) -> bool:
         """Returns whether an object still belongs to a file or reservation. Raises RequestError."""
         file = media_rows.file_key(user_id, media_id)
-        row = await read_anywhere(self._node, lambda state: media_rows.find(state, file))
+        row = await self.cells.read(lambda state: media_rows.find(state, file))
         return row is not None and row.object_name == object_name
 
     async def _identity(self, *, refresh: bool = False) -> MediaStoreRow:
         """Cell 0 records the store. Other cells keep a copy, so that they serve files while it is down."""
-        if not self._node.cells.cell_id:
+        if not self.cells.cell_id:
             return media_rows.store(self._node.state)
         if refresh or not self._copy.store_id:
-            self._copy = await read_anywhere(self._node, media_rows.store)
+            self._copy = await self.cells.read(media_rows.store)
         return self._copy
 
     async def readable_id(self) -> bytes:
@@ -134,7 +134,7 @@ class MediaKeeper:
 
     def check_lists_all(self) -> None:
         """Raises RequestError unless this node's state lists every object of the cluster."""
-        if self._node.cells.is_sharded:
+        if self.cells.is_sharded:
             raise invalid("delete_unknown", "is not supported in a sharded cluster")
 
     async def delete_unknown(self) -> int:
@@ -172,7 +172,7 @@ class MediaKeeper:
 
     async def _prefetch_identity(self) -> None:
         """Reads the copy before a request needs it, when cell 0 may be down."""
-        cells, now_s = self._node.cells, time.monotonic()
+        cells, now_s = self.cells, time.monotonic()
         if cells.cell_id and cells.is_sharded and not self._copy.store_id and now_s >= self._prefetch_s:
             self._prefetch_s = now_s + RETRY_S
             with suppress(RequestError):
@@ -195,14 +195,14 @@ class MediaKeeper:
         revision, _ = await self.write(
             "bind_media_store", store_id=store_id, marker=marker, adopt=bool(known_id)
         )
-        if not self._node.cells.cell_id:
+        if not self.cells.cell_id:
             await self._node.at_least(revision)
         if (await self._identity(refresh=True)).store_id != store_id:  # another node was first
             await self.store.discard(store_id)
         return revision
 
     def _check_shared(self) -> None:
-        if self.settings.is_private and (len(self._node.members.members) > 1 or self._node.cells.is_sharded):
+        if self.settings.is_private and (len(self._node.members.members) > 1 or self.cells.is_sharded):
             raise self._misconfigured(_NOT_SET)
 
     def _misconfigured(self, what: str) -> RequestError:

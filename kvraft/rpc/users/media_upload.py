@@ -19,6 +19,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import media_rows
 from kvraft.media.store import PART_BYTES, StoreError
+from kvraft.node.cells.retry import Retries
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import Context
 from kvraft.rpc.rules import invalid
@@ -28,10 +29,8 @@ from kvraft.v1 import media_pb2
 
 PROGRESS_BYTES = 64 << 10
 """An upload must deliver this much per timeout, so that a trickle cannot hold a slot."""
-_RETRY_S = 0.1
 _RETRIES_S = 10.0
 """How long a step is retried during an election, so that a failover does not waste the content."""
-_RETRIED = (Reason.NO_LEADER, Reason.NOT_APPLIED, Reason.OUTCOME_UNKNOWN)
 _Update = media_pb2.UpdateUploadCommand
 
 
@@ -170,17 +169,11 @@ class Upload:
 
     async def _update(self, step: int, **fields: int) -> tuple[int, media_pb2.UpdateUploadResponse]:
         ids = {"user_id": self._request.user_id, "media_id": self._request.media_id}
-        end_s, is_in_doubt = time.monotonic() + _RETRIES_S, False
-        while True:
-            try:
-                return await self._keeper.write(
-                    "update_upload", grows=False, object_name=self._name, step=step, **ids, **fields
-                )
-            except RequestError as error:
-                is_in_doubt |= error.applied != "no" and step == _Update.STEP_COMMIT
-                if error.reason not in _RETRIED or time.monotonic() > end_s:
-                    raise (error.in_doubt() if is_in_doubt else error) from None
-            await asyncio.sleep(_RETRY_S)
+        return await Retries(self._keeper.cells, _RETRIES_S).run(
+            lambda: self._keeper.write(
+                "update_upload", grows=False, object_name=self._name, step=step, **ids, **fields
+            )
+        )
 
 
 def _size_mismatch(what: str) -> RequestError:

@@ -11,6 +11,7 @@ cluster, and clients respond by attaching again.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -18,12 +19,12 @@ from typing import Any
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.node.cells.retry import TRANSIENT, Retries
 from kvraft.node.deliveries.delivery import INTERRUPTED
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import Closed
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Forwarded, Proxy
-from kvraft.rpc.cells.retries import TRANSIENT
 from kvraft.rpc.users.receive_requests import attach_order
 from kvraft.v1 import message_pb2
 from kvraft.v1.message_pb2 import ReceiveCommand, ReceiveMessagesResponse
@@ -32,7 +33,6 @@ COMMANDS_MAX = 100
 """In one forwarded request."""
 BACKLOG_MAX = 2_000
 """Commands that wait for one cell before the client's stream is no longer read."""
-_DELAY_S_MIN, _DELAY_S_MAX = 0.005, 0.25
 _LEAVE_S = 0.05
 _RECEIVE = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ReceiveMessages"]
 _REPEATED = {reason.name for reason in TRANSIENT}
@@ -78,7 +78,7 @@ class Relay:
         self._tasks: set[asyncio.Task[None]] = set()
         self._has_room = asyncio.Event()
         self._is_retrying = False
-        self._delay_s = _DELAY_S_MIN
+        self._retries = Retries(node.cells, math.inf)
         self.attachments: dict[int, _Relayed] = {}
         self._sending = 0
         """Responses that have been received and not yet sent."""
@@ -182,9 +182,10 @@ class Relay:
 
     async def _place_waiting(self) -> None:
         node = self._node
-        await node.cells.refresh_map()
-        await node.cells.wait(self._delay_s)
-        self._delay_s = min(2 * self._delay_s, _DELAY_S_MAX)
+        try:
+            await self._retries.back_off(RequestError.of(Reason.SHARD_MOVED))
+        except RequestError:
+            return  # this node is stopping or has diverged, and the hub ends the stream
         if node.leads:
             with suppress(RequestError):  # it leads no longer, which the hub reports
                 await node.fresh()
@@ -255,7 +256,8 @@ class Relay:
             ):
                 continue
             if kind == "attached":
-                relayed.is_attached, self._delay_s = True, _DELAY_S_MIN
+                relayed.is_attached = True
+                self._retries.reset()
             elif event.closed.reason in _REPEATED or (
                 not event.closed.code and relayed.is_interrupted and not relayed.is_detaching
             ):

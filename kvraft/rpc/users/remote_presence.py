@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from copy import copy
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.presence import Presence
+from kvraft.node.cells.retry import Retries
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Proxy
-from kvraft.rpc.cells.retries import Retries
 from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.v1 import session_pb2
 
@@ -39,7 +40,7 @@ class RemotePresence:
         if added := [each for each in user_ids if each not in self.seen and not serves(each)]:
             if is_tunneled():
                 raise RequestError.of(Reason.SHARD_MOVED)
-            self._start(added, Retries(self._node))
+            self._start(added, Retries(self._node.cells))
 
     def close(self) -> None:
         """Ends the forwarded watches."""
@@ -56,7 +57,7 @@ class RemotePresence:
                 self.seen[user_id] = None
                 by_cell.setdefault(cells.owner_of(user_id), []).append(user_id)
         for cell_id, each in by_cell.items():
-            task = asyncio.create_task(self._run(cell_id, each, retries.copy()))
+            task = asyncio.create_task(self._run(cell_id, each, copy(retries)))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
@@ -66,7 +67,7 @@ class RemotePresence:
                 await self._watch(cell_id, user_ids, retries)
                 raise RequestError.of(Reason.SHARD_MOVED)
             except RequestError as error:
-                await retries.pause(error)
+                await retries.back_off(error)
             self._start(user_ids, retries)
         except Exception as error:  # noqa: BLE001 - ends the client's call
             self._failure = error

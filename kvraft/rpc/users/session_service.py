@@ -14,7 +14,6 @@ from kvraft.machine.users import sessions
 from kvraft.machine.users.presence import presence
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.lists import list_across_cells
-from kvraft.rpc.cells.retries import read_home
 from kvraft.rpc.cells.router import Router
 from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context
@@ -71,7 +70,7 @@ class SessionServicer(UserService):
         if node.cells.is_sharded and not is_tunneled():
             SessionPage.of(request)
             # WatchSessions continues from this revision in cell 0. Taken first, it can only repeat events.
-            home_revision = (await read_home(node, [])).revision
+            home_revision = (await node.cells.read_home([])).revision
         response: session_pb2.ListSessionsResponse = await list_across_cells(
             self._router,
             _LIST,

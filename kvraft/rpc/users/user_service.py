@@ -10,7 +10,6 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.rows import find_user
 from kvraft.node.serving import Serving
-from kvraft.rpc.cells.retries import read_anywhere
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.storage.interfaces import StateReader
@@ -34,7 +33,7 @@ class UserService:
 
     async def _read(self, read: Callable[[StateReader], T]) -> T:
         """Runs a read of a fresh state that may need rows of other cells. It may run several times."""
-        return await read_anywhere(self._node, read)
+        return await self._node.cells.read(read)
 
     def _header(self) -> common_pb2.ResponseHeader:
         """Returns the header of a read of the state as it is now."""

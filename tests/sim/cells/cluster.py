@@ -197,7 +197,7 @@ class SimulatedCells(Cells):
 class Node:
     """What `kvraft.node.cells` uses of a node and of its replica."""
 
-    refusal, feature_level, leader_id = None, 2, None
+    refusal, stopping, feature_level, leader_id = None, False, 2, None
     members = SimpleNamespace(records=())
 
     def __init__(self, cell: Cell, node_id: int) -> None:

@@ -186,6 +186,7 @@ class FakeNode:
         self.failures: list[BaseException] = []
         """What the node was told to fail with."""
         self.replica: Any = self
+        self.stopping = False
         self.applying = SimpleNamespace()
         self.cells = Cells(self.replica)
 

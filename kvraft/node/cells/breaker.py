@@ -1,0 +1,69 @@
+"""A circuit breaker for the calls to another cell.
+
+After a failed call the cell is probed in the background until it responds. Once it has been failing for
+`PATIENCE_S`, calls fail without being sent, so they neither wait for a timeout nor have an unknown outcome.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, TypeVar
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.machine.cells import directory
+from kvraft.node.cells.retry import PATIENCE_S, CellDownError
+
+if TYPE_CHECKING:
+    from kvraft.node.cells.cells import Cells
+
+T = TypeVar("T")
+PROBE_INTERVAL_S = 0.1
+
+
+class Breaker:
+    """The breakers of one node, one for each other cell."""
+
+    def __init__(self, cells: Cells) -> None:
+        self._cells = cells
+        self._probed: set[int] = set()
+
+    async def call(self, cell_id: int, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Makes one call through `Cells.links`, unless the cell is down. Raises RequestError."""
+        if cell_id in self._probed and (down_s := self._failing_s(cell_id)) >= PATIENCE_S:
+            cause = f"cell {cell_id} has been unavailable for {down_s:.0f} s"
+            error = CellDownError(Reason.NO_LEADER, str(RequestError.of(Reason.NO_LEADER, cause)))
+            error.down_s = down_s
+            raise error
+        try:
+            return await attempt()
+        except RequestError:
+            if cell_id not in self._probed and self._needs_probe(cell_id):
+                self._probed.add(cell_id)
+                self._cells.spawn(self._probe(cell_id))
+            raise
+
+    def _failing_s(self, cell_id: int) -> float:
+        since_s = self._cells.links.failing_since_s(cell_id)
+        return 0.0 if since_s is None else self._cells.now_s() - since_s
+
+    def _needs_probe(self, cell_id: int) -> bool:
+        cells = self._cells
+        return (
+            cells.links.failing_since_s(cell_id) is not None
+            and cells.node_refusal is None
+            and any(cell.cell_id == cell_id for cell in directory.live_cells(cells.shard_map()))
+        )
+
+    async def _probe(self, cell_id: int) -> None:
+        try:
+            await asyncio.sleep(PROBE_INTERVAL_S)
+            while self._needs_probe(cell_id):
+                with suppress(RequestError):
+                    await self._cells.links.read_rows(cell_id, ReadRowsRequest())
+                await asyncio.sleep(PROBE_INTERVAL_S)
+        finally:
+            self._probed.discard(cell_id)
