@@ -17,8 +17,8 @@ from kvraft.machine import leases
 from kvraft.machine.leases import Lease
 from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, RevokeLeaseResult
 from kvraft.machine.space import KvSpace
-from kvraft.machine.users import sessions
-from kvraft.machine.users.space import SessionEnd, UserSpace
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateTransaction
 
 KEYS_AT_ONCE_MAX = 10_000

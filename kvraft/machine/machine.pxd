@@ -4,9 +4,9 @@ from kvraft.machine cimport kv, plain
 from kvraft.machine.results cimport Answer, returned_bytes
 from kvraft.machine.send_result cimport SendResult
 from kvraft.machine.space cimport KvSpace
-from kvraft.machine.users cimport acknowledgements, sends
+from kvraft.machine.users.messages cimport acknowledgements, sends
 from kvraft.machine.users cimport commands as user_data
-from kvraft.machine.users.space cimport Touched, UserSpace
+from kvraft.machine.users.core.space cimport Touched, UserSpace
 
 cdef class Machine:
     cdef public object clock_ms, is_amid_command, revision, shards

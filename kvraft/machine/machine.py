@@ -45,10 +45,11 @@ from kvraft.machine.results import (
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
 from kvraft.machine.txn import txn
-from kvraft.machine.users import acknowledgements, due, sends
 from kvraft.machine.users import commands as user_data
-from kvraft.machine.users.auth import rights_changed
-from kvraft.machine.users.space import Touched, UserSpace
+from kvraft.machine.users import due
+from kvraft.machine.users.auth.rbac import rights_changed
+from kvraft.machine.users.core.space import Touched, UserSpace
+from kvraft.machine.users.messages import acknowledgements, sends
 from kvraft.machine.work import ENDLESS
 from kvraft.storage.interfaces import Change, StateReader, StateTransaction
 

@@ -24,11 +24,14 @@ from collections.abc import Iterator
 from kvraft.machine import features, keys, lease_commands, shards
 from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
-from kvraft.machine.users import keys as user_keys
-from kvraft.machine.users import media, prekeys, revocations, sequences
-from kvraft.machine.users.queue_rows import QueueRow
-from kvraft.machine.users.rows import find_user, users_after
-from kvraft.machine.users.space import Touched, UserSpace
+from kvraft.machine.users.accounts import prekeys
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import keys as user_keys
+from kvraft.machine.users.core.rows import find_user, users_after
+from kvraft.machine.users.core.space import Touched, UserSpace
+from kvraft.machine.users.media import media
+from kvraft.machine.users.queues import sequences
+from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.storage.interfaces import StateTransaction
 
 

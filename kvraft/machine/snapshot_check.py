@@ -11,8 +11,8 @@ from kvraft.machine import keys
 from kvraft.machine.clients import answer_of_row
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.machine import decode_memory
-from kvraft.machine.users import audit
-from kvraft.machine.users import keys as user_keys
+from kvraft.machine.users.auth import audit
+from kvraft.machine.users.core import keys as user_keys
 
 
 class SnapshotCheck:

@@ -12,6 +12,8 @@ COMMAND_WORK_MAX = 20_000
 """Of one command on the key-value space: some 60 ms."""
 QUEUE_WORK = 8
 """Of a message for each queue that it is put into."""
+RECIPIENT_WORK = 2 * QUEUE_WORK
+"""Of a message for each user, who typically has two devices."""
 _QUEUE_WORK_MAX = 40
 """The same with a collapse key and an expiry time, which update the indexes."""
 UNPAUSED_QUEUES_MAX = 250

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from kvraft.machine.machine import AppliedGroup
-from kvraft.machine.users.space import Touched
+from kvraft.machine.users.core.space import Touched
 from kvraft.node import levels
 from kvraft.node.core import Core
 from kvraft.node.deliveries.delivery import DeliveryHub

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kvraft.internal.v1.cell_peer_pb2 import HandOverResponse
-from kvraft.machine.users.recipients import Recipient, of_members
+from kvraft.machine.users.accounts.fanout import Recipient, recipients
 from kvraft.node.serving import Serving
 from kvraft.v1 import message_pb2
 
@@ -13,9 +13,7 @@ from kvraft.v1 import message_pb2
 def to_members(node: Serving, message: message_pb2.Message, member_ids: Iterable[str]) -> HandOverResponse:
     """Hands a group message to those of the members whom this cell serves."""
     served = [member_id for member_id in member_ids if node.cells.serves(member_id)]
-    return to_recipients(
-        node, message, of_members(node.state, served, message.sender_id, message.sender_device_id)
-    )
+    return to_recipients(node, message, recipients(node.state, message, served))
 
 
 def to_recipients(node: Serving, message: message_pb2.Message, to: list[Recipient]) -> HandOverResponse:

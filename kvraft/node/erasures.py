@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 from kvraft.machine import erased_answers
 from kvraft.machine.cells import residue
-from kvraft.machine.users import audit
+from kvraft.machine.users.auth import audit
 from kvraft.storage.interfaces import StateReader, StateStore
 
 

@@ -10,15 +10,11 @@ from collections.abc import Iterable
 
 from kvraft.api.limits import LIST_WORK_MAX
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.users import commands, groups
-from kvraft.machine.work import COMMAND_WORK_MAX, QUEUE_WORK
+from kvraft.machine.users import commands
+from kvraft.machine.work import COMMAND_WORK_MAX, RECIPIENT_WORK
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import user_data_pb2
 
 _COMPARED_RANGE = 1_000
-_DEVICES_OF_USER = 2
-RECIPIENT_WORK = _DEVICES_OF_USER * QUEUE_WORK
-"""Of a send, for each user that it reaches."""
 
 
 def estimate(state: StateReader, data: bytes) -> int:
@@ -33,7 +29,7 @@ def of_command(state: StateReader, command: command_pb2.Command) -> int:
     """Returns the work of a command that is no list."""
     match command.WhichOneof("command"):
         case "user_data":
-            return of_user_data(state, command.user_data)
+            return commands.work_of(state, command.user_data)
         case "cell":
             return (
                 RECIPIENT_WORK * len(command.cell.deliver.effect.owner_ids) + len(command.cell.shard.rows) + 1
@@ -66,19 +62,3 @@ def _of_operations(operations: Iterable[command_pb2.TxnCommand.Operation]) -> in
             case _:
                 work += 1
     return work
-
-
-def of_user_data(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
-    """Returns the work of a command of user data."""
-    kind = command.WhichOneof("command")
-    if kind == "send_message":
-        return _of_send(state, command.send_message.message.group_id)
-    if kind in ("edit_message", "delete_message"):
-        return 2 * _of_send(state, getattr(command, kind).group_id)  # the copies and the event
-    return commands.work_of(kind)
-
-
-def _of_send(state: StateReader, group_id: str) -> int:
-    group = groups.find(state, group_id) if group_id else None
-    recipients = 1 if group is None else group.member_count
-    return recipients * RECIPIENT_WORK

@@ -17,7 +17,7 @@ from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, verify
 from kvraft.machine import shards
 from kvraft.machine.cells import directory
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.storage.interfaces import StateTransaction
 
 

@@ -20,7 +20,7 @@ from kvraft.backup.parts import BackupCell
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
-from kvraft.machine.users import revocations
+from kvraft.machine.users.auth import revocations
 from kvraft.node import levels
 from kvraft.node.initial_members import new_incarnation
 from kvraft.raft.configuration import Configuration, Member, NodeId

@@ -26,9 +26,10 @@ from kvraft.backup.parts import Backup, read_parts, verify
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import shards
-from kvraft.machine.users import auth, keys
+from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.rows import users_after
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import users_after
 from kvraft.node import levels
 from kvraft.node.initial_members import first_members, new_incarnation
 from kvraft.raft.configuration import Configuration
@@ -165,7 +166,7 @@ def _erasures(state: StateReader, erased: Collection[bytes]) -> Iterator[bytes]:
 
 def _revocations(state: StateReader) -> Iterator[bytes]:
     """Yields the commands that end every token."""
-    for token in auth.rows(state, keys.TOKENS, auth_pb2.Token):
+    for token in rbac.rows(state, keys.TOKENS, auth_pb2.Token):
         request = auth_pb2.DeleteTokenRequest(token_id=token.token_id)
         yield _command(user_data_pb2.UserDataCommand(delete_token=request))
 

@@ -4,7 +4,8 @@
 
 from __future__ import annotations
 
-from kvraft.machine.users import auth, keys
+from kvraft.machine.users.auth import rbac
+from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.callers import credentials_of
@@ -46,8 +47,8 @@ class AuthServicer:
         return auth_pb2.GetAuthResponse(
             header=self._headers.at(self._node.revision),
             enabled=self._authority.is_enabled,
-            roles=[*auth.BUILT_IN.values(), *auth.rows(state, keys.ROLES, auth_pb2.AuthRole)],
-            principals=auth.rows(state, keys.PRINCIPALS, auth_pb2.Principal),
-            tokens=auth.rows(state, keys.TOKENS, auth_pb2.Token),
-            issuers=auth.rows(state, keys.ISSUERS, auth_pb2.Issuer),
+            roles=[*rbac.BUILT_IN.values(), *rbac.rows(state, keys.ROLES, auth_pb2.AuthRole)],
+            principals=rbac.rows(state, keys.PRINCIPALS, auth_pb2.Principal),
+            tokens=rbac.rows(state, keys.TOKENS, auth_pb2.Token),
+            issuers=rbac.rows(state, keys.ISSUERS, auth_pb2.Issuer),
         )

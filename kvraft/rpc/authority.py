@@ -5,7 +5,7 @@ Services and operators are principals with roles (`rights`); end users present a
 A call is authenticated when it begins. `_recheck` is the one rule for whether it may continue: it runs,
 through `Call.verify`, before each request is executed and before each response with data is sent. `look`
 applies the same rule to idle calls. A write admitted by a lagging node is rejected when it is applied
-(`kvraft.machine.users.auth.rights_changed`).
+(`kvraft.machine.users.auth.rbac.rights_changed`).
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import features
 from kvraft.machine.caller import Caller
-from kvraft.machine.users import auth, keys, revocations
+from kvraft.machine.users.auth import rbac, revocations
+from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
 from kvraft.rpc.callers import (
     EXPIRED,
@@ -279,20 +280,20 @@ class Authority:
 
     def _find(self, credentials: Credentials) -> Rights | Refused:
         if credentials.is_local:
-            return Rights("local", ("admin",), auth.BUILT_IN["admin"].grants)
+            return Rights("local", ("admin",), rbac.BUILT_IN["admin"].grants)
         state, name, expire_ms = self._node.state, credentials.certificate, 0
         if credentials.token:
-            token = auth.find_token(state, credentials.token)
+            token = rbac.find_token(state, credentials.token)
             if token is None:
                 return Refused(Reason.CREDENTIALS_INVALID, may_be_new=True)
             name, expire_ms = token.principal, token.expire_time.ToMilliseconds()
-        principal = auth.find_principal(state, name) if name else None
+        principal = rbac.find_principal(state, name) if name else None
         if principal is None:
             return Refused(Reason.CREDENTIALS_MISSING)
         return Rights(
             principal.name,
             principal.roles,
-            auth.grants_of(state, principal.roles),
+            rbac.grants_of(state, principal.roles),
             revision=self._revision,
             expire_ms=expire_ms,
             pace=self._pace_of(principal),

@@ -15,7 +15,8 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import END_USER, Caller
-from kvraft.machine.users import groups, revocations
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import group_rows
 from kvraft.node.serving import Serving
 from kvraft.rpc.request_fields import Field, Kind, fields_of
 from kvraft.v1 import cluster_pb2, group_pb2, message_pb2, operation_pb2, session_pb2
@@ -134,7 +135,9 @@ class EndUser:
 
     def _is_member(self, group_id: str) -> bool:
         node = self._node
-        return node.cells.serves(group_id) and groups.member(node.state, group_id, self.user_id) is not None
+        return (
+            node.cells.serves(group_id) and group_rows.member(node.state, group_id, self.user_id) is not None
+        )
 
     def _check_device(self, request: Any) -> None:
         if isinstance(request, message_pb2.SendMessageRequest):

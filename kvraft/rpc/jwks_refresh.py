@@ -16,7 +16,8 @@ import structlog
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.users import auth, keys
+from kvraft.machine.users.auth import rbac
+from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
 from kvraft.v1 import auth_pb2
 
@@ -47,7 +48,7 @@ class JwksRefresher:
     def configure(self) -> None:
         """Reloads the issuers."""
         previous, self._sources = self._sources, {}
-        for issuer in auth.rows(self._node.state, keys.ISSUERS, auth_pb2.Issuer):
+        for issuer in rbac.rows(self._node.state, keys.ISSUERS, auth_pb2.Issuer):
             if issuer.jwks_url:
                 source = previous.get(issuer.name)
                 if source is None or source.issuer.jwks_url != issuer.jwks_url:

@@ -8,7 +8,8 @@ from weakref import WeakValueDictionary
 
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import Caller
-from kvraft.machine.users import auth, keys, revocations
+from kvraft.machine.users.auth import rbac, revocations
+from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
 from kvraft.rpc import token_clock
 from kvraft.rpc.callers import EXPIRED, Refused
@@ -35,7 +36,7 @@ class JwtCache:
     def configure(self, auth_revision: int) -> None:
         """Reloads the issuers."""
         self._auth_revision = auth_revision
-        self._verifier.configure(auth.rows(self._node.state, keys.ISSUERS, auth_pb2.Issuer))
+        self._verifier.configure(rbac.rows(self._node.state, keys.ISSUERS, auth_pb2.Issuer))
 
     def authenticate(self, token: str, known: EndUser | None = None) -> EndUser | Refused:
         """Returns the user of a token. `known`: an earlier result for the same token."""

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import jwt
 
 from kvraft.api.errors import RequestError
-from kvraft.machine.users.revocations import TOKEN_LIFETIME_MS_MAX
+from kvraft.machine.users.auth.revocations import TOKEN_LIFETIME_MS_MAX
 from kvraft.rpc.callers import EXPIRED, TOKEN_CHARACTERS_MAX
 from kvraft.rpc.jwks import SigningKey, keys_of
 from kvraft.rpc.users.checks import check_device_id, check_user_id

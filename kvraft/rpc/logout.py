@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Iterable
 
 from kvraft.machine.results import Answer, UserDataResult
-from kvraft.machine.users import revocations
+from kvraft.machine.users.auth import revocations
 from kvraft.node.serving import Serving
 from kvraft.v1 import session_pb2
 

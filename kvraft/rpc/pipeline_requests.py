@@ -19,7 +19,9 @@ from kvraft.machine import plain
 from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.node.estimate import RECIPIENT_WORK, of_command, of_user_data
+from kvraft.machine.users.commands import work_of
+from kvraft.machine.work import RECIPIENT_WORK
+from kvraft.node.estimate import of_command
 from kvraft.node.refusals import request_error
 from kvraft.rpc import gate, rules
 from kvraft.rpc.calls import CALL
@@ -170,7 +172,7 @@ def _add(
     try:
         if kind == "user_data":
             # Its request is the command: nothing is to be translated.
-            return user_requests.fill_pipelined(command.user_data, request), of_user_data(state, request)
+            return user_requests.fill_pipelined(command.user_data, request), work_of(state, request)
         gate.admit_part(request)
         write = TRANSLATIONS[type(request)].to_command(request)
     except RequestError as error:

@@ -38,7 +38,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases, shards
 from kvraft.machine.cells import directory
 from kvraft.machine.machine import read_revision
-from kvraft.machine.users import audit
+from kvraft.machine.users.auth import audit
 from kvraft.node.serving import Serving
 from kvraft.rescue.restoring import rehearse
 from kvraft.rpc.backups import encoded_parts

@@ -14,7 +14,7 @@ import pytest
 from kvctl.importing import MARK_PREFIX
 from kvctl.json_lines import BadLineError, Fields
 from kvctl.message_lines import FIELDS, parse
-from kvraft.machine.users import queues
+from kvraft.machine.users.queues import queues
 from tests.cli.served import PATIENCE_S, Served
 
 

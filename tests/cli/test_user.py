@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvctl.root import kvctl
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.node.erasures import ErasureProgress
 from tests.cli.served import Served, serving
 

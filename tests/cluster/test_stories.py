@@ -18,7 +18,7 @@ import pytest
 
 from kvraft.client import BlockScope, Client, ContentType, OutgoingMessage, SendResult, Session
 from kvraft.demo.tally import tally
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.v1 import message_pb2, message_pb2_grpc
 from tests.cluster.harness import PATIENCE_S, Cluster
 

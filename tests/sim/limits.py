@@ -8,7 +8,9 @@ from contextlib import contextmanager
 import pytest
 
 from kvraft.machine import lease_commands, work
-from kvraft.machine.users import dead_letters, letters, queues, receipts
+from kvraft.machine.users.accounts import fanout
+from kvraft.machine.users.messages import acknowledgements
+from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.node import proposals
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.watches import watching
@@ -29,8 +31,8 @@ def small_limits() -> Iterator[None]:
         patch.setattr(lease_commands, "KEYS_AT_ONCE_MAX", LEASE_KEYS_AT_ONCE)
         patch.setattr(queues, "MESSAGES_MAX", 12)
         patch.setattr(work, "UNPAUSED_QUEUES_MAX", 2)
-        patch.setattr(letters, "BATCH_SIZE", 2)
-        patch.setattr(receipts, "MESSAGES_MAX", 1)
+        patch.setattr(fanout, "BATCH_SIZE", 2)
+        patch.setattr(acknowledgements, "RECEIPT_MESSAGES_MAX", 1)
         patch.setattr(dead_letters, "ATTEMPTS_MAX", 3)
         patch.setattr(dead_letters, "KEPT_MAX", 20)
         patch.setattr(proposals, "HEAVY_WORK_MIN", 100)

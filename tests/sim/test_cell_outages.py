@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from kvraft.machine.users.rows import find_user
 
 from kvraft.api.errors import RequestError
-from kvraft.machine.users.rows import find_user
 from tests.sim.cells.site import Site, on_three_cells
 
 

@@ -16,7 +16,8 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, earlier_keys
 from kvraft.machine.results import Answer
-from kvraft.machine.users import history_rows, queues, retention
+from kvraft.machine.users.history import history_rows, retention
+from kvraft.machine.users.queues import queues
 from kvraft.node.cells import host, mover
 from kvraft.v1 import contact_pb2
 from tests.sim.cells.at_rest import check_state

@@ -13,7 +13,7 @@ import pytest
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import new_beginning
-from kvraft.machine.users import sequences
+from kvraft.machine.users.queues import sequences
 from kvraft.rescue import numbering
 from kvraft.v1 import admin_pb2
 from tests.sim.history import Violation

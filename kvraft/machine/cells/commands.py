@@ -12,8 +12,10 @@ from kvraft.machine import keys, shards
 from kvraft.machine.cells import copies, directory, earlier_keys, inbox, moves, residue, routing
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
-from kvraft.machine.users import audit, outbox, sessions
-from kvraft.machine.users.space import SessionEnd, UserSpace
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.auth import audit
+from kvraft.machine.users.core import outbox
+from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.admin_pb2 import AuditEntry
 
@@ -23,7 +25,7 @@ _HOLD = struct.Struct(">QQ")
 
 
 def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneResult | Failed]:
-    """Applies a command in steps (`users.functions.Steps`). Raises UnknownCommandError."""
+    """Applies a command in steps (`users.registry.Steps`). Raises UnknownCommandError."""
     space.touched.cells |= command.WhichOneof("command") not in ("deliver", "confirm")
     if command.HasField("join"):
         return _join(space, command.join) or DoneResult()

@@ -6,8 +6,9 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.machine import shards
 from kvraft.machine.cells import directory
-from kvraft.machine.users import keys, revocations
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import ShardMap
 

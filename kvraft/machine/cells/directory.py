@@ -15,7 +15,7 @@ from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import MapCommand
 from kvraft.machine import shards
 from kvraft.machine.results import Failed
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import (
     CELL_STATE_DRAINING,

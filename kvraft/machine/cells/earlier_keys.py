@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.machine import keys, shards
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
 BYTES_PER_KEY, BYTES_MAX = 4, 1 << 20

@@ -5,8 +5,11 @@ from __future__ import annotations
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine import shards
-from kvraft.machine.users import due_index, history_rows, keys, media, media_rows, outbox, push_feed, timers
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.core import keys, outbox, timers
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.media import media, media_rows
+from kvraft.machine.users.queues import due_index, push_feed
 
 _KIND_AT = 3
 

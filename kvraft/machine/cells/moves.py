@@ -20,9 +20,10 @@ from kvraft.machine.cells import indexes, residue
 from kvraft.machine.cells.directory import refused, shards_of
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
-from kvraft.machine.users import bodies, keys
-from kvraft.machine.users.queue_rows import EntryRow
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import bodies
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import (
     MOVE_PHASE_CLEANING,

@@ -14,8 +14,8 @@ from itertools import islice
 
 from kvraft.internal.v1.cell_pb2 import ErasureNotice
 from kvraft.machine import shards
-from kvraft.machine.users import outbox
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.core import effects, outbox
+from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
 _CHANNELS_MAX = 2_000
@@ -40,10 +40,11 @@ def notice(state: StateReader) -> ErasureNotice:
     return ErasureNotice.FromString(state.get(shards.ERASURE_NOTICE) or b"")
 
 
-def announce(space: UserSpace, erase_ms: int) -> None:
+@effects.handler("erasure", always_posted=True)
+def announce(space: UserSpace, _: object, effect: effects.Effect) -> None:
     """Records an erasure in cell 0."""
     space.touched.cells = True
-    erase_ms = max(erase_ms, notice(space.state).erase_ms)
+    erase_ms = max(effect.clock_ms, notice(space.state).erase_ms)
     copy_notice(space, ErasureNotice(revision=space.revision, erase_ms=erase_ms))
 
 

@@ -21,21 +21,10 @@ from google.protobuf.message import DecodeError
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases, shards
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import (
-    audit,
-    contacts,
-    history_check,
-    history_rows,
-    keys,
-    media_check,
-    media_rows,
-    push_check,
-    push_feed,
-    sent,
-    timers,
-)
-from kvraft.machine.users.history_check import HistoryCheck
-from kvraft.machine.users.laws import (
+from kvraft.machine.users.accounts import contacts
+from kvraft.machine.users.auth import audit
+from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core.invariants import (
     COUNTER_LAW,
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -48,9 +37,15 @@ from kvraft.machine.users.laws import (
     queue_subject,
     read_row,
 )
-from kvraft.machine.users.queue_check import QueueCheck
-from kvraft.machine.users.queue_rows import QueueRow
-from kvraft.machine.users.rows import find_device
+from kvraft.machine.users.core.rows import find_device
+from kvraft.machine.users.history import history_check, history_rows
+from kvraft.machine.users.history.history_check import HistoryCheck
+from kvraft.machine.users.media import media_check, media_rows
+from kvraft.machine.users.messages import deduplication
+from kvraft.machine.users.push import push_check
+from kvraft.machine.users.queues import push_feed
+from kvraft.machine.users.queues.queue_check import QueueCheck
+from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2
 
@@ -220,7 +215,9 @@ class StateCheck:
         for row_key, row in self._state.scan(*keys.SENT):
             yield
             try:
-                SendResult(row[sent.FINGERPRINT_BYTES :]).tell_service(message_pb2.SendMessageResponse())
+                SendResult(row[deduplication.FINGERPRINT_BYTES :]).tell_service(
+                    message_pb2.SendMessageResponse()
+                )
             except UNREADABLE as error:
                 self.found(UNREADABLE_ROW, "deduplication records", f"row {row_key.hex()}: {error}")
 

@@ -1,5 +1,5 @@
 from kvraft.machine.send_result cimport SendResult
-from kvraft.machine.users.space cimport UserSpace
+from kvraft.machine.users.core.space cimport UserSpace
 
 cpdef apply(UserSpace space, command)
 cpdef result_of(UserSpace space, kind, response)

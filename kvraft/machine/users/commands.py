@@ -1,8 +1,10 @@
-"""From a command of user data to the function that does it."""
+"""Dispatches a command of user data to its handler."""
+
+# ruff: noqa: F401 - importing a module registers its commands
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator, Iterator
 
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -11,42 +13,46 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import (  # noqa: F401 - the functions in them say what they do
-    acknowledgements,
-    audit,
-    auth,
-    blocks,
-    contacts,
-    dead_letters,
-    devices,
-    edits,
-    erasure,
-    group_commands,
-    media,
-    prekeys,
-    purges,
-    push_leases,
-    push_tokens,
-    read_markers,
-    sends,
-    sessions,
-    settings,
-)
-from kvraft.machine.users.functions import FUNCTIONS, PLAIN_WORK, WORK, Steps
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users import erasure
+from kvraft.machine.users.accounts import blocks, contacts, devices, prekeys, sessions, settings
+from kvraft.machine.users.auth import audit, rbac
+from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Steps
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import group_commands
+from kvraft.machine.users.media import media
+from kvraft.machine.users.messages import acknowledgements, edits, read_markers, sends
+from kvraft.machine.users.push import push_leases, push_tokens
+from kvraft.machine.users.queues import dead_letters, purges
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import user_data_pb2
+
+
+class _Undeclared:
+    """`UserSpace.foreign` of a command that declares no reads. On several cells, it would find no rows."""
+
+    def get(self, key: bytes) -> bytes | None:
+        raise AssertionError(f"a command reads the foreign row {key!r} without declaring `reads`")
+
+    def scan(self, start: bytes, *_: object, **__: object) -> Iterator[tuple[bytes, bytes]]:
+        raise AssertionError(f"a command scans foreign rows from {start!r} without declaring `reads`")
+
+
+_UNDECLARED = _Undeclared()
 
 
 def apply(
     space: UserSpace, command: user_data_pb2.UserDataCommand
 ) -> SendResult | UserDataResult | Failed | Generator[int, None, SendResult | UserDataResult | Failed]:
-    """Does a command, or begins one that goes in steps (`functions.Steps`). Raises UnknownCommandError."""
+    """Does a command, or begins one that goes in steps (`registry.Steps`). Raises UnknownCommandError."""
     kind = command.WhichOneof("command")
     if kind is None and not len(UnknownFieldSet(command)):
         return Failed(Reason.INVALID_ARGUMENT)
-    if kind is None or kind not in FUNCTIONS:
+    if kind is None or kind not in COMMANDS:
         raise UnknownCommandError(f"unknown user data command kind {kind}")
-    response = FUNCTIONS[kind](space, getattr(command, kind))
+    handler, _, reads = COMMANDS[kind]
+    if reads is None:
+        space.foreign = _UNDECLARED
+    response = handler(space, getattr(command, kind))
     if isinstance(response, SendResult):
         return response
     if isinstance(response, (Message, Failed)):
@@ -54,9 +60,18 @@ def apply(
     return _in_steps(space, kind, response)
 
 
-def work_of(kind: str | None) -> int:
-    """Returns about how much work a command of this kind may be."""
-    return PLAIN_WORK if kind is None else WORK.get(kind, PLAIN_WORK)
+def work_of(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
+    """Returns the approximate work of a command."""
+    kind = command.WhichOneof("command") or ""
+    work = COMMANDS[kind].work if kind in COMMANDS else PLAIN_WORK
+    return work if isinstance(work, int) else work(state, getattr(command, kind))
+
+
+def reads_of(command: user_data_pb2.UserDataCommand) -> Callable[[StateReader], object] | None:
+    """Returns a function that reads the foreign rows of a command, or None if it has none."""
+    kind = command.WhichOneof("command") or ""
+    reads = COMMANDS[kind].reads if kind in COMMANDS else None
+    return None if reads is None else reads(getattr(command, kind))
 
 
 def _in_steps(

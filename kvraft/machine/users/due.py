@@ -15,10 +15,13 @@ from collections.abc import Iterator
 from itertools import islice
 
 from kvraft.machine import work
-from kvraft.machine.users import due_index, keys, queues, revocations, sent, timers
-from kvraft.machine.users.open_queue import OpenQueue, give_life
-from kvraft.machine.users.queue_rows import EntryRow
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.messages import deduplication
+from kvraft.machine.users.queues import due_index, queues
+from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 
 MESSAGES_AT_ONCE_MAX = 2_000
@@ -34,14 +37,14 @@ def exists(state: StateReader, clock_ms: int) -> bool:
     first = next(due_index.until(state, clock_ms), None)
     return (
         first is not None
-        or sent.has_forgettable(state, clock_ms)
+        or deduplication.has_forgettable(state, clock_ms)
         or revocations.has_expired(state, clock_ms)
         or timers.has_due(state, clock_ms)
     )
 
 
 def work_ahead(space: UserSpace) -> int:
-    """Returns the work to announce before `do` (`functions.Steps`)."""
+    """Returns the work to announce before `do` (`registry.Steps`)."""
     found = islice(due_index.until(space.state, space.clock_ms), work.UNPAUSED_QUEUES_MAX + 1)
     return work.ahead_for_queues(sum(1 for _ in found))
 
@@ -54,7 +57,7 @@ def do(space: UserSpace) -> Iterator[int]:
             break
         budget -= 1 + _do(space, OpenQueue(space, user_id, device_id), budget)
         yield _SCAN_WORK
-    sent.forget(space, SENT_AT_ONCE_MAX)
+    deduplication.forget(space, SENT_AT_ONCE_MAX)
     revocations.sweep(space)
     yield from timers.fire(space)
 
@@ -76,7 +79,7 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     rows = list(islice(space.state.scan(*keys.scheduled_range(queue.key, space.clock_ms)), budget))
     for row_key, encoded in rows:
         entry = queue.unschedule(row_key, encoded)
-        give_life(entry, space.clock_ms)
+        set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
     return len(rows)
 

@@ -13,26 +13,20 @@ from __future__ import annotations
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import work
 from kvraft.machine.results import Failed
-from kvraft.machine.users import (
-    audit,
-    groups,
-    history_rows,
-    keys,
-    media,
-    membership_events,
-    outbox,
-    push_tokens,
-    queues,
-    retention,
-    revocations,
-    sessions,
-)
-from kvraft.machine.users.functions import Steps, does
-from kvraft.machine.users.rows import find_user
-from kvraft.machine.users.space import ROW_WORK, SessionEnd, UserSpace
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.auth import audit, revocations
+from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.registry import Steps, command
+from kvraft.machine.users.core.rows import find_user
+from kvraft.machine.users.core.space import ROW_WORK, SessionEnd, UserSpace
+from kvraft.machine.users.groups import memberships
+from kvraft.machine.users.history import history_rows, retention
+from kvraft.machine.users.media import media
+from kvraft.machine.users.push import push_tokens
+from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, user_data_pb2
 
@@ -40,7 +34,7 @@ _FEW_ROWS = 100
 """What every user has, and devices with their sessions."""
 
 
-@does("erase_user", work=queues.MESSAGES_MAX)
+@command("erase_user", work=queues.MESSAGES_MAX)
 def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     """Removes everything of a user."""
     user_id = request.user_id
@@ -59,9 +53,9 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         push_tokens.remove(space, user_id, device.device_id)
         sessions.end(space, user_id, device.device_id, SessionEnd.REMOVED)
         yield from queues.remove(space, user_id, device.device_id)
-    for group_id in list(groups.of_user(space.state, user_id)):
+    for group_id in list(group_rows.of_user(space.state, user_id)):
         join_revision = int.from_bytes(space.get(keys.user_group_key(user_id, group_id)) or b"")
-        yield from membership_events.erased(space, user_id, group_id, join_revision)
+        yield from memberships.end_for_erased(space, user_id, group_id, join_revision)
         yield 0
     yield from retention.cancel_timers(space, user_id)
     yield from media.erase(space, user_id)
@@ -74,8 +68,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in found[0].devices}
     revocations.record(space, user_id, {"": found[0].revoke_time_ms, **revoked_ms})
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
-    if space.shards is not None:
-        outbox.post(space, user_id, outbox.TO_HOME, Effect(erasure=True))
+    effects.send(space, user_id, [effects.HOME], Effect(space, "erasure", True))
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None
     return admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
@@ -91,7 +84,7 @@ def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
     return ROW_WORK * (rows + _FEW_ROWS) + of_queues + of_media + user.groups * MEMBERS_MAX
 
 
-@does("record_export")
+@command("record_export")
 def record_export(
     space: UserSpace, command: user_data_pb2.RecordExportCommand
 ) -> user_data_pb2.RecordExportResponse | Failed:

@@ -28,8 +28,8 @@ from kvraft.machine import shards
 from kvraft.machine.cells import copies
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer
-from kvraft.machine.users import keys
-from kvraft.machine.users.space import Touched
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.cells import host, router
 from kvraft.node.cells.breaker import Breaker

@@ -12,7 +12,7 @@ from itertools import chain, groupby, islice
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine import shards
 from kvraft.machine.results import Failed
-from kvraft.machine.users import outbox
+from kvraft.machine.users.core import outbox
 from kvraft.node.cells.host import Host, apply_all
 
 ENTRIES_MAX, BYTES_MAX = 1_000, 1 << 20

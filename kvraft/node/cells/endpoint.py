@@ -10,7 +10,7 @@ from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest, ReadRowsResponse
 from kvraft.machine.cells import moves
 from kvraft.machine.results import Answer
-from kvraft.machine.users import outbox
+from kvraft.machine.users.core import outbox
 from kvraft.node.cells import remote_rows
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.initial_members import AddressBook

@@ -21,7 +21,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import directory, moves
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users import sequences
+from kvraft.machine.users.queues import sequences
 from kvraft.node.cells.host import Host, apply, read_map
 from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_VERIFIED, ShardMove
 

@@ -13,7 +13,7 @@ from kvraft.machine import leases, shards
 from kvraft.machine.cells import copies, directory, earlier_keys, residue
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.node.cells.host import Host, apply
 from kvraft.storage.interfaces import StateReader
 

@@ -17,9 +17,10 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import plain, shards
-from kvraft.machine.cells import directory, earlier_keys, foreign, routing
+from kvraft.machine.cells import directory, earlier_keys, routing
 from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
+from kvraft.machine.users import commands
 from kvraft.node.cells.host import Host
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries, RetryHost, in_doubt
@@ -207,7 +208,7 @@ class _Write:
             part = self._parts[at] if self._is_list else Command(user_data=self._command.user_data)
             if not part.user_data.HasField("send_message"):
                 part.shard_key = self._shard_key(at)
-            if (reads := foreign.reads_of(part.user_data)) is not None:
+            if (reads := commands.reads_of(part.user_data)) is not None:
                 await rows.run(reads)
                 for key, row in rows.used.items():
                     part.foreign_rows.add(key=key, value=row)

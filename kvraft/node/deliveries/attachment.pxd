@@ -1,7 +1,8 @@
 cimport cython
 
-from kvraft.machine.users cimport keys, queues
-from kvraft.machine.users.queue_rows cimport EntryRow, QueueRow, decode_entry
+from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.queues cimport queues
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry
 from kvraft.node.deliveries.events cimport AckConfirmed, Delivered
 
 cdef class InFlight:

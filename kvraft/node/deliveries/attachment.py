@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from kvraft.api.limits import QUEUE_MESSAGES_MAX
-from kvraft.machine.users import keys, queues
-from kvraft.machine.users.queue_rows import EntryRow, QueueRow, decode_entry
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, decode_entry
 from kvraft.node.core import Proposer
 from kvraft.node.deliveries.events import AckConfirmed, Delivered, QueueEmpty, StreamEvent
 

@@ -1,6 +1,6 @@
 cimport cython
 
-from kvraft.machine.users.space cimport Touched
+from kvraft.machine.users.core.space cimport Touched
 from kvraft.node.deliveries.acknowledgements cimport Acknowledged, Gathering
 from kvraft.node.deliveries.attachment cimport Attachment
 from kvraft.node.deliveries.events cimport AckConfirmed

@@ -33,9 +33,10 @@ from kvraft.api.shards import shard_of
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.shards import SERVED
-from kvraft.machine.users import queues, sessions
-from kvraft.machine.users.rows import find_device, find_user
-from kvraft.machine.users.space import SessionEnd, Touched
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.core.rows import find_device, find_user
+from kvraft.machine.users.core.space import SessionEnd, Touched
+from kvraft.machine.users.queues import queues
 from kvraft.node.core import Proposer
 from kvraft.node.deliveries.acknowledgements import (
     GATHER_MS,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 from kvraft.api import errors
-from kvraft.machine.users.space import Touched
+from kvraft.machine.users.core.space import Touched
 from kvraft.node.sharing import CONNECTION, Share
 
 NODE_USERS_MAX = 500_000

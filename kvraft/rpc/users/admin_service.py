@@ -15,8 +15,10 @@ from contextlib import closing
 from datetime import timedelta
 
 from kvraft.machine.cells import residue
-from kvraft.machine.users import audit, keys, media_rows
+from kvraft.machine.users.auth import audit
 from kvraft.machine.users.check import StateCheck
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
 from kvraft.rpc.freshness import check_served

@@ -6,7 +6,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import GRANTS_MAX, NAME_BYTES_MAX, PRINCIPAL_ROLES_MAX, USER_ID_BYTES_MAX
 from kvraft.machine import features
 from kvraft.machine.caller import END_USER
-from kvraft.machine.users.auth import BUILT_IN
+from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.rpc.kv_requests import check_range
 from kvraft.rpc.rules import check_count, invalid, within
 from kvraft.rpc.users import feature_level

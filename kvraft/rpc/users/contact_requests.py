@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.machine.users import contacts
+from kvraft.machine.users.accounts import contacts
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users.checks import check_bytes, check_new_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_different, check_etag, check_mask, check_timestamp

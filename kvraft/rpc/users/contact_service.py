@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import blocks, contacts
-from kvraft.machine.users.contacts import ContactChange
+from kvraft.machine.users.accounts import blocks, contacts
+from kvraft.machine.users.accounts.contacts import ContactChange
 from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id

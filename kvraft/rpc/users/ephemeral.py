@@ -11,8 +11,8 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_peer_pb2 import HandOverRequest, HandOverResponse
 from kvraft.machine.results import Failed
-from kvraft.machine.users import groups
-from kvraft.machine.users.recipients import recipients
+from kvraft.machine.users.core import group_rows
+from kvraft.machine.users.messages.recipients import recipients
 from kvraft.node import ephemeral
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
@@ -56,7 +56,7 @@ async def _hand_over(
     by_cell: dict[int, list[str]] = {}
     here: list[str] | None = None
     if message.group_id and cells.is_sharded:
-        for member_id in groups.member_ids(node.state, message.group_id):
+        for member_id in group_rows.member_ids(node.state, message.group_id):
             cell_id = cells.cell_id if cells.serves(member_id) else cells.owner_of(member_id)
             by_cell.setdefault(cell_id, []).append(member_id)
         here = list(filter(cells.serves, by_cell.pop(cells.cell_id, ())))

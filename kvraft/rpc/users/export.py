@@ -18,20 +18,13 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import (
-    blocks,
-    contacts,
-    conversations,
-    groups,
-    keys,
-    media_rows,
-    prekeys,
-    push_feed,
-    queues,
-    sessions,
-)
-from kvraft.machine.users.history_rows import Place
-from kvraft.machine.users.queue_rows import EntryRow, QueueRow
+from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
+from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.history import conversations
+from kvraft.machine.users.history.history_rows import Place
+from kvraft.machine.users.media import media_rows
+from kvraft.machine.users.queues import push_feed, queues
+from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.storage.interfaces import StateReader
 
 Line = tuple[str, dict[str, Any]]
@@ -89,7 +82,7 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
     yield from _deleted_contacts(state, user_id)
     for blocked in blocks.scan(state, user_id):
         yield "blocked", _fields(blocked)
-    for group_id in groups.of_user(state, user_id):
+    for group_id in group_rows.of_user(state, user_id):
         yield partial(_group, user_id, group_id)
     for device in user.devices:
         yield from _prekeys(state, user_id, device.device_id)
@@ -104,7 +97,7 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
 
 
 def _group(user_id: str, group_id: str, state: StateReader) -> tuple[list[Line], None]:
-    group, member = groups.find(state, group_id), groups.member(state, group_id, user_id)
+    group, member = group_rows.find(state, group_id), group_rows.member(state, group_id, user_id)
     fields = {"group_id": group_id, "title": "" if group is None else group.title}
     return [("group", fields if member is None else fields | _fields(member))], None
 

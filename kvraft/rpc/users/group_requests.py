@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.machine import features
-from kvraft.machine.users import groups
+from kvraft.machine.users.core import group_rows
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_group_id, check_new_id, check_user_id
@@ -31,8 +31,8 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
     _check_group(request.group)
-    check_mask("update_mask", request.update_mask, (*groups.FIELDS, *groups.OPTIONS))
-    if any(path in groups.OPTIONS for path in request.update_mask.paths):
+    check_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
+    if any(path in group_rows.OPTIONS for path in request.update_mask.paths):
         feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
     check_etag("etag", request.etag)
     _check_actor(request.actor_id)

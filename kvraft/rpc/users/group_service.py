@@ -9,7 +9,7 @@ from typing import cast
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import groups
+from kvraft.machine.users.core import group_rows
 from kvraft.rpc.callers import Member
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import Context
@@ -43,7 +43,7 @@ class GroupServicer(UserService):
         _group(state, request.group_id)
         header = self._header()
         members, token = page.take(
-            groups.members(state, request.group_id, page.after_id),
+            group_rows.members(state, request.group_id, page.after_id),
             header.revision,
             size_of=group_pb2.GroupMember.ByteSize,
             last_of=lambda member: member.user_id,
@@ -75,7 +75,7 @@ class GroupServicer(UserService):
 
 
 def _group(state: StateReader, group_id: str) -> group_pb2.Group:
-    group = groups.find(state, group_id)
+    group = group_rows.find(state, group_id)
     if group is None:
         raise RequestError.of(Reason.GROUP_NOT_FOUND)
     return group
@@ -84,7 +84,7 @@ def _group(state: StateReader, group_id: str) -> group_pb2.Group:
 def _of_user(
     state: StateReader, user_id: str, after: str
 ) -> Iterator[group_pb2.ListUserGroupsResponse.UserGroup]:
-    for group_id in groups.of_user(state, user_id, after):
+    for group_id in group_rows.of_user(state, user_id, after):
         # A removal reaches the user's shard after the group's.
-        if (member := groups.member(state, group_id, user_id)) is not None:
+        if (member := group_rows.member(state, group_id, user_id)) is not None:
             yield UserGroup(group_id=group_id, role=member.role, join_revision=member.join_revision)

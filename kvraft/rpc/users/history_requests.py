@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.api.limits import HISTORY_AGE_MS_MAX, HISTORY_MESSAGES_MAX
-from kvraft.machine.users import settings
+from kvraft.machine.users.accounts import settings
 from kvraft.rpc.rules import check_most, invalid
 from kvraft.rpc.users.checks import check_device_id, check_group_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_duration, check_mask

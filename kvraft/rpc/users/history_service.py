@@ -10,7 +10,9 @@ from itertools import islice
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import blocks, conversations, groups, history_rows
+from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.core import group_rows
+from kvraft.machine.users.history import conversations, history_rows
 from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import PAGE_BYTES_MAX, Page
@@ -77,7 +79,7 @@ class HistoryServicer(UserService):
         response = history_pb2.GetConversationResponse(
             header=self._header(), conversation=conversation.summary()
         )
-        if not group_id or groups.member(state, group_id, user_id) is not None:
+        if not group_id or group_rows.member(state, group_id, user_id) is not None:
             for reader_id, revision in conversation.markers():
                 if reader_id != user_id and not (group_id and blocks.is_between(state, user_id, reader_id)):
                     response.read_markers.add(user_id=reader_id, read_revision=revision)

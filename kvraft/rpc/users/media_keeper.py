@@ -23,7 +23,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaStoreRow
 from kvraft.machine.results import UserDataResult
-from kvraft.machine.users import media_rows
+from kvraft.machine.users.media import media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import SHARDS, MediaStore, StoreError
 from kvraft.node.serving import Serving

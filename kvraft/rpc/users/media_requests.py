@@ -10,7 +10,7 @@ from kvraft.api import media_uris
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import AHEAD_MS_MAX, DAY_MS, MEDIA_BYTES_MAX, MEDIA_CHUNK_BYTES_MAX, MEDIA_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import media, media_rows
+from kvraft.machine.users.media import media, media_rows
 from kvraft.rpc.rules import check_count, check_most, invalid
 from kvraft.rpc.users.checks import check_bytes, check_user_id
 from kvraft.rpc.users.message_requests import MIME_TYPE_BYTES_MAX, SHA256_BYTES

@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.media_row_pb2 import MediaRow
-from kvraft.machine.users import media_rows, media_shares
+from kvraft.machine.users.media import media_rows, media_shares
 from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context

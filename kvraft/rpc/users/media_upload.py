@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from kvraft.api import media_uris
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import media_rows
+from kvraft.machine.users.media import media_rows
 from kvraft.media.store import PART_BYTES, StoreError
 from kvraft.node.cells.retry import Retries
 from kvraft.rpc.calls import CALL

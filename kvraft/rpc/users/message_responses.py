@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users.queue_rows import QueueRow
-from kvraft.machine.users.queues import QueuedMessage
+from kvraft.machine.users.queues.queue_rows import QueueRow
+from kvraft.machine.users.queues.queues import QueuedMessage
 from kvraft.v1 import message_pb2
 
 

@@ -14,8 +14,8 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import queues
-from kvraft.machine.users.rows import has_device
+from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.queues import queues
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.rpc import rules

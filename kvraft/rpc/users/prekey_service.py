@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from kvraft.machine.users import prekeys
+from kvraft.machine.users.accounts import prekeys
 from kvraft.rpc.context import Context
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.user_service import UserService, user_of

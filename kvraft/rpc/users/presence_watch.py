@@ -10,7 +10,7 @@ import asyncio
 from contextlib import closing, suppress
 
 from kvraft.api import errors
-from kvraft.machine.users.presence import Presence, presence
+from kvraft.machine.users.accounts.presence import Presence, presence
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.context import Context

@@ -7,8 +7,8 @@ import asyncio
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import queues
-from kvraft.machine.users.rows import find_device, find_user
+from kvraft.machine.users.core.rows import find_device, find_user
+from kvraft.machine.users.queues import queues
 from kvraft.node.serving import Serving
 from kvraft.rpc.freshness import check_served
 from kvraft.rpc.header import ResponseHeaders

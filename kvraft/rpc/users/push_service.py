@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
-from kvraft.machine.users import push_feed
+from kvraft.machine.users.queues import push_feed
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders

@@ -14,8 +14,8 @@ from kvraft.api.limits import (
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine import shards
-from kvraft.machine.users import queues
-from kvraft.machine.users.rows import find_user, has_device, users_after
+from kvraft.machine.users.core.rows import find_user, has_device, users_after
+from kvraft.machine.users.queues import queues
 from kvraft.rpc.cells.lists import Span
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id

@@ -8,7 +8,7 @@ from copy import copy
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.users.presence import Presence
+from kvraft.machine.users.accounts.presence import Presence
 from kvraft.node.cells.retry import Retries
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Proxy

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kvraft.api.limits import DEVICE_ID_BYTES_MAX
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.node.watches.watched_keys import RowRange
 from kvraft.rpc.cells.lists import Span
 from kvraft.rpc.lease_requests import check_lease_id

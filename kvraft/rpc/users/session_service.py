@@ -10,8 +10,8 @@ from itertools import takewhile
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users import sessions
-from kvraft.machine.users.presence import presence
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.accounts.presence import presence
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.lists import list_across_cells
 from kvraft.rpc.cells.router import Router

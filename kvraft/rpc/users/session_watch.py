@@ -13,8 +13,8 @@ from contextlib import aclosing
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import sessions
-from kvraft.machine.users.space import SessionEnd
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.core.space import SessionEnd
 from kvraft.node.serving import Serving
 from kvraft.node.watches.watching import Canceled, Created, Delivery, Events, Progress, WatchOrder
 from kvraft.rpc.context import Context
@@ -121,7 +121,7 @@ def _error_of(canceled: Canceled) -> RequestError:
 
 
 def _event(revision: int, change: Change) -> tuple[session_pb2.SessionEvent, int]:
-    """`kvraft.machine.users.sessions` says what the rows are."""
+    """`kvraft.machine.users.accounts.sessions` says what the rows are."""
     _, row, previous = change
     assert row is not None, "the end of a session was recorded without a reason"
     event = session_pb2.SessionEvent(revision=revision)

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvraft.machine.users import keys
-from kvraft.machine.users.rows import has_device
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import has_device
 from kvraft.storage.interfaces import StateReader
 
 

@@ -17,7 +17,7 @@ from kvraft.api.operations import carried, operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.node.estimate import RECIPIENT_WORK
+from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, invalid, number, within

@@ -8,7 +8,7 @@ from typing import TypeVar
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users.rows import find_user
+from kvraft.machine.users.core.rows import find_user
 from kvraft.node.serving import Serving
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.header import ResponseHeaders

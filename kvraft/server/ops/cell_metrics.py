@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from kvraft.api.shards import SHARDS
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, moves
-from kvraft.machine.users import outbox
+from kvraft.machine.users.core import outbox
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.node import Node
 from kvraft.v1 import cell_pb2

@@ -13,7 +13,9 @@ from platform import python_version
 from typing import TYPE_CHECKING
 
 from kvraft.config.settings import ServerConfig
-from kvraft.machine.users import media_rows, push_feed, timers
+from kvraft.machine.users.core import timers
+from kvraft.machine.users.media import media_rows
+from kvraft.machine.users.queues import push_feed
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.alarms import name_of
 from kvraft.node.disk import ThreadedDisk

@@ -8,17 +8,12 @@ from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine import leases, shards
 from kvraft.machine.cells import copies, directory, moves, residue
 from kvraft.machine.machine import Machine
-from kvraft.machine.users import (
-    conversations,
-    groups,
-    history_rows,
-    keys,
-    outbox,
-    queues,
-    revocations,
-    sessions,
-)
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.check import StateCheck
+from kvraft.machine.users.core import group_rows, keys, outbox
+from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.queues import queues
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.cells.mail import Mail
 from tests.sim.cells.ownership import shard_of_row
@@ -113,7 +108,7 @@ def _check_replay(cell: Cell) -> None:
 def _check_members(merged: Rows) -> None:
     for user_id, group_id in product(USERS, GROUPS):
         member, listed = (
-            groups.member(merged, group_id, user_id),
+            group_rows.member(merged, group_id, user_id),
             merged.get(keys.user_group_key(user_id, group_id)),
         )
         if (member and member.join_revision) != (listed and int.from_bytes(listed)):

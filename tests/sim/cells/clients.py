@@ -12,7 +12,8 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
 from kvraft.machine.cells import routing
 from kvraft.machine.results import Answer, Failed, ListResult
-from kvraft.machine.users import queues, sessions
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.queues import queues
 from kvraft.node.cells.router import has_moved
 from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail, parts_of

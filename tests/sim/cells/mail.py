@@ -10,8 +10,9 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.answers import encode_answer
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import keys, queues
-from kvraft.machine.users.queue_rows import EntryRow
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.workload import DEVICES, STEADY, TEAM, request_of

@@ -13,7 +13,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, residue, routing
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
-from kvraft.machine.users import outbox, timers
+from kvraft.machine.users.core import outbox, timers
 from kvraft.node.cells import leading, mover, remote_rows, router
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch
@@ -26,6 +26,7 @@ def _edit(function: Callable, old: str, new: str) -> Callable[[pytest.MonkeyPatc
         source = textwrap.dedent(inspect.getsource(function))
         assert source.count(old) == 1, f"{function.__qualname__} no longer contains {old!r} once"
         defined = {}
+        source = source[source.index("def ") - 6 * inspect.iscoroutinefunction(function) :]  # no decorators
         exec("from __future__ import annotations\n" + source.replace(old, new), function.__globals__, defined)
         patch.setattr(function, "__code__", defined[function.__name__].__code__)
 
@@ -133,7 +134,7 @@ MUTANTS = (
     ),
     _mutant(
         "a local effect overtakes its channel",
-        _edit(outbox._is_direct, " and space.get(_index_key(source, destination)) is None", ""),
+        _edit(outbox.is_direct, " and space.get(_index_key(source, destination)) is None", ""),
     ),
     _mutant(
         "a sweep ignores its attempt",
@@ -173,7 +174,7 @@ MUTANTS = (
     ),
     _mutant(
         "sessions of unserved shards end",
-        _edit(commands.sessions.of_lease, "shards.served(state)", "state"),
+        _edit(commands.sessions.of_lease, "placement.served(state)", "state"),
     ),
     _mutant(
         "leases are looked up in the wrong cell",
@@ -201,7 +202,7 @@ MUTANTS = (
     ),
     _mutant(
         "a session change stays in its cell",
-        _edit(commands.sessions._record, "outbox.is_home(space, user_id)", "True"),
+        _edit(commands.sessions._record, "[effects.HOME]", "[user_id]"),
     ),
     _mutant(
         "a stored SHARD_MOVED is final",

@@ -9,7 +9,7 @@ from kvraft.api.shards import SLOTS_PER_SHARD
 from kvraft.internal.v1.cell_pb2 import ShardCommand
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, inbox, moves
-from kvraft.machine.users import outbox
+from kvraft.machine.users.core import outbox
 from kvraft.v1.cell_pb2 import ShardMap
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.cells.workload import USED_SHARDS

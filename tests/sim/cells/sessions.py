@@ -6,7 +6,8 @@ import asyncio
 
 from kvraft.api.shards import shard_of
 from kvraft.machine import leases, shards
-from kvraft.machine.users import keys, sessions
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.core import keys
 from kvraft.node.expiry import GRACE_MS
 from kvraft.v1 import session_pb2
 from tests.sim.cells.cluster import Cell, World

@@ -12,7 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from kvraft.machine.cells import moves
-from kvraft.machine.users import outbox, retention
+from kvraft.machine.users.core import outbox
+from kvraft.machine.users.history import retention
 from kvraft.node.cells import courier, leading, mover
 from kvraft.rpc import cell_service
 from tests.sim.cells import at_rest

@@ -7,8 +7,10 @@ from dataclasses import dataclass
 
 from kvraft.api.limits import HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.machine.results import Failed, ListResult
-from kvraft.machine.users import conversations, history_rows, push_feed, queues, sessions
+from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.check import StateCheck
+from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.queues import push_feed, queues
 from kvraft.v1 import contact_pb2, push_pb2
 from tests.sim.chat.commands import DEVICES, GROUP, USERS
 from tests.sim.history import Violation

@@ -18,7 +18,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import lease_commands, leases
 from kvraft.machine.machine import Machine
 from kvraft.machine.results import RenewLeasesResult
-from kvraft.machine.users.space import UserSpace
+from kvraft.machine.users.core.space import UserSpace
 from kvraft.node import expiry
 from kvraft.node.core import Proposer
 from kvraft.node.expiry import Expiry

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 
-from kvraft.machine.users import keys, queues
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 from tests.sim.chat.commands import DEVICES as CHAT_DEVICES

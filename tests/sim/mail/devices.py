@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, GrantLeaseResult, Result, UserDataResult
-from kvraft.machine.users import queues
+from kvraft.machine.users.queues import queues
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.deliveries.events import AckConfirmed, Attached, Closed, Delivered, QueueEmpty
 from kvraft.v1 import message_pb2, session_pb2

@@ -14,7 +14,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2, row_pb2
 from kvraft.machine.results import Answer, Failed
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.v1 import auth_pb2
 from tests.sim.history import Violation
 from tests.sim.hostile import submit

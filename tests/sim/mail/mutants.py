@@ -8,10 +8,12 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from kvraft.machine import features, machine
-from kvraft.machine.users import blocks, bodies, sent
-from kvraft.machine.users.open_queue import OpenQueue
-from kvraft.machine.users.queue_rows import QueueRow
-from kvraft.machine.users.space import Touched
+from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.core.space import Touched
+from kvraft.machine.users.messages import deduplication
+from kvraft.machine.users.queues import bodies
+from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.node.applying import Applying
 from kvraft.node.deliveries.attachment import Attachment, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
@@ -23,13 +25,13 @@ Patch = pytest.MonkeyPatch
 
 
 def _forgets_what_was_sent(patch: Patch) -> None:
-    patch.setattr(sent.Memory, "answer", lambda _: None)
-    patch.setattr(sent.Memory, "remember", lambda *_: None)
+    patch.setattr(deduplication.SendRecord, "answer", lambda _: None)
+    patch.setattr(deduplication.SendRecord, "remember", lambda *_: None)
 
 
 def _remembers_one_generation(patch: Patch) -> None:
     """Short ones: with real generations a run would have to last a day."""
-    patch.setattr(sent, "REMEMBERED_MS", 2_000)
+    patch.setattr(deduplication, "REMEMBERED_MS", 2_000)
 
 
 def _nobody_is_blocked(patch: Patch) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from kvraft.machine.users import queues
+from kvraft.machine.users.queues import queues
 from tests.sim.chat.chatter import Chatter
 from tests.sim.history import Violation
 from tests.sim.host import World

@@ -5,9 +5,10 @@ from __future__ import annotations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys, kv
 from kvraft.machine.machine import read_revision
-from kvraft.machine.users import check, contacts, sessions
-from kvraft.machine.users import keys as user_keys
-from kvraft.machine.users.rows import find_device, find_user
+from kvraft.machine.users import check
+from kvraft.machine.users.accounts import contacts, sessions
+from kvraft.machine.users.core import keys as user_keys
+from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.v1 import contact_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore, check_laws
 

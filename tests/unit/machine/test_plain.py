@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import plain
 from kvraft.machine.protowire import Writer, field_size
-from kvraft.machine.users import queues
-from kvraft.machine.users.queue_rows import QueueRow
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.v1 import message_pb2
 from tests.unit.machine import varied_log
 from tests.unit.machine.users.message_store import MessageStore

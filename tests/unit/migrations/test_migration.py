@@ -25,7 +25,7 @@ from kvraft.api.digest import MASK, row_hash
 from kvraft.backup.errors import BackupError
 from kvraft.backup.frames import FrameWriter
 from kvraft.config.settings import ServerConfig
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.migrations import startup
 from kvraft.migrations.format2 import replay, rows
 from kvraft.migrations.progress import Progress

@@ -13,7 +13,8 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import clients, erased_answers, kv, lease_commands, leases
 from kvraft.machine.clients import CLIENT_IDLE_MS
 from kvraft.machine.results import Answer, GrantLeaseResult, RegisterClientResult, RenewLeasesResult, Result
-from kvraft.machine.users import due, queues
+from kvraft.machine.users import due
+from kvraft.machine.users.queues import queues
 from kvraft.node.divergence import DigestMessage
 from kvraft.node.expiry import CANDIDATES_MAX, CLIENTS_INTERVAL_MS, LOOK_INTERVAL_MS
 from kvraft.node.forwarding import ForwardAnswer, ForwardRequest

@@ -11,7 +11,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION
-from kvraft.machine.users import queues
+from kvraft.machine.users.queues import queues
 from kvraft.node.divergence import DigestMessage, DivergenceFound
 from kvraft.node.forwarding import ForwardAnswer, ForwardedGroup, ForwardRequest
 from kvraft.node.proposals import LOSS_SUSPECTED_MS

@@ -20,7 +20,7 @@ from kvraft.client.errors import KvraftError
 from kvraft.gateway.grpc_frames import timeout_s
 from kvraft.gateway.unary import unary_methods
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.rpc import calls
 from kvraft.v1 import auth_pb2, common_pb2, kv_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc, session_pb2

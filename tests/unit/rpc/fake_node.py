@@ -16,7 +16,7 @@ from kvraft.api.errors import RequestError, no_space, outcome_unknown, revision_
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION, AppliedGroup, Machine
 from kvraft.machine.results import Answer, Failed
-from kvraft.machine.users.keys import AUTH
+from kvraft.machine.users.core.keys import AUTH
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.cells.cells import Cells
 from kvraft.node.deliveries.delivery import DeliveryHub

@@ -11,7 +11,7 @@ import pytest
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.rpc import token_clock
 from kvraft.rpc.authority import Authority, Refused
 from kvraft.rpc.callers import Judgement

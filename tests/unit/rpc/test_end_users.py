@@ -21,7 +21,7 @@ from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.new_beginning import begin_anew
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.rpc import authority, jwks, token_clock
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.callers import Refused

@@ -12,7 +12,7 @@ import pytest
 from jwt.algorithms import ECAlgorithm
 from structlog.testing import capture_logs
 
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.rpc import jwks_refresh
 from kvraft.rpc.jwks_download import check_url
 from kvraft.v1 import auth_pb2

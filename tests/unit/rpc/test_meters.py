@@ -7,7 +7,7 @@ import asyncio
 from structlog.testing import capture_logs
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.node.stages import STAGES, of_write
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.meters import SUCCEEDED, Meters

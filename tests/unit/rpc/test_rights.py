@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
-from kvraft.machine.users.auth import BUILT_IN
+from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.rpc.rights import Rights
 from kvraft.v1 import (
     admin_pb2,

@@ -22,7 +22,7 @@ from kvraft.client import (
     SyncClient,
     Unavailable,
 )
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.node.erasures import ErasureProgress
 from kvraft.rpc.users import export
 from tests.docs.blocks import ROOT

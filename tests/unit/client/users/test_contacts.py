@@ -24,7 +24,7 @@ from kvraft.client import (
 )
 from kvraft.client.listing import PAGE_SIZE
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.users import contacts as machine
+from kvraft.machine.users.accounts import contacts as machine
 from kvraft.v1 import session_pb2
 from tests.fakes.one_node import OneNode, one_node
 

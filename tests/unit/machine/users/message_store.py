@@ -9,10 +9,11 @@ from typing import Any
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
-from kvraft.machine.users import keys, queues
-from kvraft.machine.users.queue_rows import EntryRow, QueueRow
-from kvraft.machine.users.queues import QueuedMessage
-from kvraft.machine.users.rows import find_user, users_after
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import find_user, users_after
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
+from kvraft.machine.users.queues.queues import QueuedMessage
 from kvraft.rescue import numbering
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2, user_data_pb2

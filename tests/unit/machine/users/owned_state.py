@@ -1,5 +1,5 @@
 """A state that holds commands to their own rows: those of the user or group that a command belongs to. What
-it does to others goes through `letters`, so that these could lie in another Raft group.
+it does to others goes through `effects`, so that these could lie in another Raft group.
 
 Whose a command is stands in the contract; what the rows of one owner have in common is their slot.
 """
@@ -14,34 +14,13 @@ from google.protobuf.message import Message
 
 from kvraft import compiled
 from kvraft.api.operations import operations
-from kvraft.machine.users import (
-    edit_letters,
-    events,
-    keys,
-    letters,
-    lookups,
-    media_links,
-    media_shares,
-    membership_events,
-    read_receipts,
-)
+from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core.registry import COMMANDS
+from kvraft.machine.users.messages import sends
 from tests.unit.machine.plain_state import PlainState
 
 SLOT_AT = {4: 1, 5: 5, 6: 1}
 """Where the slot begins in a key, by the spaces whose rows have an owner."""
-SEAM = {
-    module.__name__
-    for module in (
-        letters,
-        edit_letters,
-        events,
-        lookups,
-        media_links,
-        media_shares,
-        membership_events,
-        read_receipts,
-    )
-}
 
 
 class OwnedState(PlainState):
@@ -53,13 +32,13 @@ class OwnedState(PlainState):
         """Of the owner of the command that is applied; None: it belongs to nobody, and is not held to it."""
 
     def get(self, key: bytes) -> bytes | None:
-        self._check(key)
+        self._check(key, is_read=True)
         return super().get(key)
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        self._check(start)
+        self._check(start, is_read=True)
         return super().scan(start, end, reverse=reverse)
 
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
@@ -70,12 +49,14 @@ class OwnedState(PlainState):
         self._check(key)
         super().delete(key, previous)
 
-    def _check(self, key: bytes) -> None:
+    def _check(self, key: bytes, *, is_read: bool = False) -> None:
         if self.slot is None or key[0] not in SLOT_AT or compiled.in_use():  # compiled code has no frames
             return
         at = SLOT_AT[key[0]]
         if key[at : at + 2] != self.slot:
-            assert _is_letter(sys._getframe()), f"a command touches row {key!r}, which is not its owner's"
+            assert _is_allowed(sys._getframe(), is_read), (
+                f"a command touches row {key!r}, which is not its owner's"
+            )
 
 
 def slot_of_owner(request: Message) -> bytes | None:
@@ -93,7 +74,11 @@ def slot_of_owner(request: Message) -> bytes | None:
     raise AssertionError(f"{type(request).__name__} names no owner")
 
 
-def _is_letter(frame: FrameType | None) -> bool:
-    while frame is not None and frame.f_globals["__name__"] not in SEAM:
+def _is_allowed(frame: FrameType | None, is_read: bool) -> bool:
+    """Effects may touch other owners, and a command that declares foreign reads may read them."""
+    allowed = {handler.__code__ for handler in effects._HANDLERS.values()}
+    allowed |= {each.handler.__code__ for each in COMMANDS.values() if is_read and each.reads}
+    allowed |= {sends._send_to_group.__code__} if is_read else set()
+    while frame is not None and frame.f_code not in allowed:
         frame = frame.f_back
     return frame is not None

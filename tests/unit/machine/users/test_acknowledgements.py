@@ -7,7 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import dead_letters, keys, queues, receipts
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.messages import acknowledgements
+from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.v1 import message_pb2, session_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 from tests.unit.machine.users.user_store import START_MS
@@ -267,7 +269,7 @@ def test_who_cannot_be_told_is_passed_over(store: MessageStore, monkeypatch: pyt
 def test_very_many_messages_make_several_receipts(
     store: MessageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(receipts, "MESSAGES_MAX", 2)
+    monkeypatch.setattr(acknowledgements, "RECEIPT_MESSAGES_MAX", 2)
     for number in range(1, 6):
         store.send(f"m{number}", request_receipt=True)
     store.acknowledge(5)
@@ -324,7 +326,7 @@ def test_several_receipts_of_one_acknowledgement_are_bodies_of_their_own(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A sender with two devices, and more messages than one receipt holds: each is shared by two queues."""
-    monkeypatch.setattr(receipts, "MESSAGES_MAX", 2)
+    monkeypatch.setattr(acknowledgements, "RECEIPT_MESSAGES_MAX", 2)
     store = MessageStore(("bob", "phone"), ("ada", "phone"), ("ada", "pad"))
     for number in range(1, 6):
         store.send(f"m{number}", sender_id="ada", request_receipt=True)

@@ -11,7 +11,8 @@ from kvraft.api.limits import LIST_WORK_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, ListResult, Result, UserDataResult
-from kvraft.machine.users import audit, keys
+from kvraft.machine.users.auth import audit
+from kvraft.machine.users.core import keys
 from kvraft.v1 import admin_pb2, auth_pb2, operation_pb2
 from tests.unit.machine.users.user_store import UserStore
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import blocks
-from kvraft.machine.users.rows import find_user
+from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.core.rows import find_user
 from kvraft.v1 import contact_pb2, session_pb2
 from tests.unit.machine.users.user_store import START_MS, UserStore
 

@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users import contacts, keys
-from kvraft.machine.users.rows import find_user
+from kvraft.machine.users.accounts import contacts
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import find_user
 from kvraft.v1 import contact_pb2, session_pb2
 from tests.unit.machine.users.user_store import UserStore
 

@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import keys, queues, sessions
-from kvraft.machine.users.devices import DEVICES_MAX
-from kvraft.machine.users.rows import find_user
-from kvraft.machine.users.space import SessionEnd
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.accounts.devices import DEVICES_MAX
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import find_user
+from kvraft.machine.users.core.space import SessionEnd
+from kvraft.machine.users.queues import queues
 from kvraft.v1 import session_pb2
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.machine.users.user_store import START_MS, UserStore

@@ -8,8 +8,8 @@ import pytest
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.users import dead_letters, queues
 from kvraft.machine.users.check import StateCheck
+from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 

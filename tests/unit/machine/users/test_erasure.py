@@ -6,9 +6,10 @@ from hashlib import sha256
 
 import pytest
 
-from kvraft.machine.users import audit, groups, keys
+from kvraft.machine.users.auth import audit
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.space import SessionEnd
+from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.core.space import SessionEnd
 from kvraft.v1 import admin_pb2, contact_pb2, group_pb2, session_pb2, user_data_pb2
 from tests.unit.machine.users.message_store import MessageStore, check_laws
 
@@ -115,11 +116,11 @@ def test_groups_go_on_without_the_user_and_get_another_owner() -> None:
     store.create_group(ERIN, "ada", "bob")
     store.do("create_group", group_pb2.CreateGroupRequest(group={"group_id": "alone"}, owner_id=ERIN))
     erase(store)
-    assert groups.member_ids(store.state, "g") == ["ada", "bob"]
-    ada = groups.member(store.state, "g", "ada")
+    assert group_rows.member_ids(store.state, "g") == ["ada", "bob"]
+    ada = group_rows.member(store.state, "g", "ada")
     assert ada is not None
     assert ada.role == group_pb2.GROUP_ROLE_OWNER
-    assert groups.find(store.state, "alone") is None
+    assert group_rows.find(store.state, "alone") is None
     check = StateCheck(store.state)
     while check.step(1_000):
         pass

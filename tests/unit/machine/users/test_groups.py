@@ -12,8 +12,9 @@ from kvraft.api.limits import LIST_WORK_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, ListResult, UserDataResult
-from kvraft.machine.users import group_commands, groups, keys, letters
-from kvraft.machine.users.rows import find_user
+from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.core.rows import find_user
+from kvraft.machine.users.groups import group_commands, memberships
 from kvraft.v1 import admin_pb2, group_pb2, session_pb2
 from tests.unit.machine.users.user_store import START_MS, UserStore
 
@@ -52,10 +53,10 @@ class GroupStore(UserStore):
         self.do("erase_user", admin_pb2.EraseUserRequest(user_id=user_id))
 
     def roles(self, group_id: str = "g") -> dict[str, int]:
-        return {each.user_id: each.role for each in groups.members(self.state, group_id)}
+        return {each.user_id: each.role for each in group_rows.members(self.state, group_id)}
 
     def group(self, group_id: str = "g") -> group_pb2.Group:
-        group = groups.find(self.state, group_id)
+        group = group_rows.find(self.state, group_id)
         assert group is not None
         return group
 
@@ -97,13 +98,13 @@ def test_a_group_is_created_with_its_owner_and_its_members(store: GroupStore) ->
 
     assert (group.group_id, group.title, group.data, group.member_count) == ("g", "The group", b"x", 3)
     assert (group.etag, group.mod_revision, group.create_time.ToMilliseconds()) == ("5", 5, START_MS)
-    assert groups.find(store.state, "g") == group
+    assert group_rows.find(store.state, "g") == group
     assert store.roles() == {"ada": MEMBER, "bob": OWNER, "cyd": MEMBER}
-    assert groups.member_ids(store.state, "g") == ["ada", "bob", "cyd"]
-    member = groups.member(store.state, "g", "cyd")
+    assert group_rows.member_ids(store.state, "g") == ["ada", "bob", "cyd"]
+    member = group_rows.member(store.state, "g", "cyd")
     assert member == group_pb2.GroupMember(user_id="cyd", role=MEMBER, join_revision=5)
-    assert groups.member(store.state, "g", "dan") is None
-    assert list(groups.of_user(store.state, "cyd")) == ["g"]
+    assert group_rows.member(store.state, "g", "dan") is None
+    assert list(group_rows.of_user(store.state, "cyd")) == ["g"]
 
 
 def test_an_id_in_use_and_users_who_do_not_exist_are_refused(store: GroupStore) -> None:
@@ -162,8 +163,8 @@ def test_a_group_that_does_not_exist(store: GroupStore) -> None:
         ("set_group_member_role", role_change("ada", ADMIN)),
     ):
         assert store.refused(kind, request) == Reason.GROUP_NOT_FOUND
-    assert groups.find(store.state, "g") is None
-    assert groups.member_ids(store.state, "g") == []
+    assert group_rows.find(store.state, "g") is None
+    assert group_rows.member_ids(store.state, "g") == []
 
 
 # --- members --------------------------------------------------------------------------------------
@@ -200,7 +201,7 @@ def test_all_are_added_or_none(store: GroupStore, monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_user_is_in_so_many_groups_and_no_more(store: GroupStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(letters, "GROUPS_MAX", 2)
+    monkeypatch.setattr(memberships, "GROUPS_MAX", 2)
     store.create("ada", "bob", group_id="g")
     store.create("ada", group_id="h")
 
@@ -208,8 +209,8 @@ def test_a_user_is_in_so_many_groups_and_no_more(store: GroupStore, monkeypatch:
     store.create("cyd", "bob", group_id="i")
     bob = addition("bob", group_id="h")
     assert store.refused("add_group_members", bob) == Reason.TOO_MANY_GROUPS
-    assert list(groups.of_user(store.state, "bob")) == ["g", "i"]
-    assert list(groups.of_user(store.state, "bob", "g")) == ["i"]
+    assert list(group_rows.of_user(store.state, "bob")) == ["g", "i"]
+    assert list(group_rows.of_user(store.state, "bob", "g")) == ["i"]
     store.remove("bob")
     assert store.add("bob", group_id="h").added == 1
 
@@ -268,7 +269,7 @@ def test_roles_are_set_by_owners(store: GroupStore) -> None:
     assert store.refused("set_group_member_role", by_admin) == Reason.NOT_ADMIN
     nobody = role_change("dan", ADMIN, "ada")
     assert store.refused("set_group_member_role", nobody) == Reason.MEMBER_NOT_FOUND
-    joined = groups.member(store.state, "g", "bob")
+    joined = group_rows.member(store.state, "g", "bob")
     assert joined is not None
     assert joined.join_revision == 5
     revision = store.machine.revision
@@ -298,12 +299,12 @@ def test_a_user_who_goes_leaves_owners_behind(store: GroupStore) -> None:
     assert store.roles("members") == {"bob": OWNER, "cyd": MEMBER}
     assert store.roles("admins") == {"bob": ADMIN, "cyd": OWNER, "dan": MEMBER}
     assert store.roles("owners") == {"bob": MEMBER, "cyd": OWNER}
-    assert groups.find(store.state, "alone") is None
+    assert group_rows.find(store.state, "alone") is None
     assert store.roles("guest") == {"bob": OWNER}
     for group_id, count in (("members", 2), ("admins", 3), ("owners", 2), ("guest", 1)):
         group = store.group(group_id)
         assert (group.member_count, group.mod_revision) == (count, store.machine.revision)
-    assert list(groups.of_user(store.state, "ada")) == []
+    assert list(group_rows.of_user(store.state, "ada")) == []
 
 
 def test_of_those_who_joined_together_the_first_by_id_becomes_the_owner(store: GroupStore) -> None:
@@ -409,7 +410,7 @@ def test_groups_do_what_the_model_does(steps: list[tuple[str, str, Any]]) -> Non
 
 def check_rows(store: GroupStore, model: Model) -> None:
     """Both rows of each membership are there, and the counts are right."""
-    group = groups.find(store.state, "g")
+    group = group_rows.find(store.state, "g")
     assert (None if group is None else group.member_count) == (len(model.roles) if model.roles else None)
     for user_id in USERS:
         found = find_user(store.state, user_id)

@@ -11,8 +11,9 @@ import pytest
 
 from kvraft.api import media_uris
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import media, media_rows, media_shares, timers
 from kvraft.machine.users.check import StateCheck
+from kvraft.machine.users.core import timers
+from kvraft.machine.users.media import media, media_rows, media_shares
 from kvraft.rpc.users.export import export_lines
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, media_pb2, message_pb2

@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import due, queues
-from kvraft.machine.users.keys import RESTORE_TIME
+from kvraft.machine.users import due
+from kvraft.machine.users.core.keys import RESTORE_TIME
+from kvraft.machine.users.queues import queues
 from kvraft.v1 import message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 

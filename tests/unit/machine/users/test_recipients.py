@@ -6,7 +6,7 @@ import pytest
 
 from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
-from kvraft.machine.users.recipients import Recipient, recipients
+from kvraft.machine.users.messages.recipients import Recipient, recipients
 from tests.unit.machine.users.message_store import MessageStore
 
 

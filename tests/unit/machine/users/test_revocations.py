@@ -8,7 +8,9 @@ import pytest
 
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed
-from kvraft.machine.users import due, keys, revocations
+from kvraft.machine.users import due
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import keys
 from tests.unit.machine.users.user_store import START_MS, TERM, UserStore
 
 PHONE = {"user_id": "cynthia", "device_id": "phone"}

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import queues, sends
-from kvraft.machine.users.queue_rows import QueueRow
+from kvraft.machine.users.messages import sends
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.v1 import message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 from tests.unit.machine.users.user_store import START_MS

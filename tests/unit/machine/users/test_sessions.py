@@ -13,11 +13,12 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import lease_commands
 from kvraft.machine.results import RevokeLeaseResult
-from kvraft.machine.users import keys, sessions
-from kvraft.machine.users.presence import Presence, presence
-from kvraft.machine.users.rows import find_device, find_user
-from kvraft.machine.users.sessions import DAY_MS
-from kvraft.machine.users.space import SessionEnd
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.accounts.presence import Presence, presence
+from kvraft.machine.users.accounts.sessions import DAY_MS
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import find_device, find_user
+from kvraft.machine.users.core.space import SessionEnd
 from kvraft.v1 import session_pb2
 from tests.unit.machine.users.user_store import START_MS, TTL_MS, UserStore
 

@@ -8,7 +8,7 @@ import pytest
 
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import END_USER
-from kvraft.machine.users import letters
+from kvraft.machine.users.groups import memberships
 from kvraft.v1 import group_pb2
 from tests.unit.machine.users.message_store import MessageStore, check_laws
 from tests.unit.machine.users.user_store import START_MS
@@ -71,5 +71,5 @@ def test_a_block_does_not_change_which_error_is_returned(
 ) -> None:
     store.block("bob", "eve")
     store.create_group("eve")
-    monkeypatch.setattr(letters, "GROUPS_MAX", 0)
+    monkeypatch.setattr(memberships, "GROUPS_MAX", 0)
     assert add(store, "eve", "bob") is add(store, "eve", "ada") is Reason.TOO_MANY_GROUPS

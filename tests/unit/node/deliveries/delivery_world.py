@@ -9,8 +9,8 @@ from google.protobuf.message import Message
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION
-from kvraft.machine.users import queues
-from kvraft.machine.users.queue_rows import QueueRow
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.delivery_stream import DeliveryStream

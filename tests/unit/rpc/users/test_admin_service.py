@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from kvraft.internal.v1 import command_pb2, row_pb2
-from kvraft.machine.users import keys
+from kvraft.machine.users.core import keys
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.sharing import Share
 from kvraft.rpc import page_tokens

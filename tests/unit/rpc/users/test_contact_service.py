@@ -9,7 +9,8 @@ import grpc
 import pytest
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.users import contacts, keys
+from kvraft.machine.users.accounts import contacts
+from kvraft.machine.users.core import keys
 from kvraft.rpc import pages
 from kvraft.v1 import common_pb2, contact_pb2, session_pb2
 from tests.unit.rpc.conftest import Failed, Service

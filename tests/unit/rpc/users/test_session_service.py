@@ -10,8 +10,8 @@ import pytest
 from google.protobuf.message import Message
 
 from kvraft.api.reasons import Reason
-from kvraft.machine.users import keys
-from kvraft.machine.users.sessions import DAY_MS
+from kvraft.machine.users.accounts.sessions import DAY_MS
+from kvraft.machine.users.core import keys
 from kvraft.v1 import client_pb2, common_pb2, lease_pb2, pipeline_pb2, session_pb2
 from tests.unit.rpc.conftest import Failed, Service
 

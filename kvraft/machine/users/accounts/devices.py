@@ -1,0 +1,72 @@
+"""Devices: what a user is reached on. The first one makes the user, and the last one stays until the user is
+erased."""
+
+from __future__ import annotations
+
+from kvraft.api.limits import DEVICES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import prekeys, sessions
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core.registry import Steps, command
+from kvraft.machine.users.core.rows import find_device, find_user, put_user
+from kvraft.machine.users.core.space import SessionEnd, UserSpace
+from kvraft.machine.users.push import push_tokens
+from kvraft.machine.users.queues import queues
+from kvraft.v1 import session_pb2
+
+
+@command("register_device")
+def register(
+    space: UserSpace, request: session_pb2.RegisterDeviceRequest
+) -> session_pb2.RegisterDeviceResponse | Failed:
+    """Registers a new device, or gives one that is there a new label."""
+    found = find_user(space.state, request.user_id)
+    user, previous = (row_pb2.UserRow(), None) if found is None else found
+    device = find_device(user, request.device_id)
+    created = device is None
+    if device is None:
+        if len(user.devices) == DEVICES_MAX:
+            return Failed(Reason.TOO_MANY_DEVICES)
+        device = user.devices.add(device_id=request.device_id, create_revision=space.revision)
+        device.create_time.FromMilliseconds(space.clock_ms)
+        user.device_set_revision = space.revision
+    if created or device.label != request.label:
+        device.label = request.label
+        put_user(space, request.user_id, user, previous)
+    return session_pb2.RegisterDeviceResponse(
+        device=device, created=created, device_set_revision=user.device_set_revision
+    )
+
+
+@command("remove_device", work=queues.MESSAGES_MAX)
+def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
+    """Removes a device with everything that belongs to it."""
+    user_id, device_id = request.user_id, request.device_id
+    found = find_user(space.state, user_id)
+    device = None if found is None else find_device(found[0], device_id)
+    if found is None or device is None:
+        return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    if len(found[0].devices) == 1:
+        return Failed(Reason.LAST_DEVICE)
+    yield queues.work_of(queues.find(space.state, user_id, device_id))
+    push_tokens.remove(space, user_id, device_id)
+    sessions.end(space, user_id, device_id, SessionEnd.REMOVED)
+    purged = yield from queues.remove(space, user_id, device_id)
+    prekeys.remove(space, user_id, device_id)
+    # A revocation from before the feature level was raised exists only in the user's row.
+    revocations.record(space, user_id, {device_id: device.revoke_time.ToMilliseconds()})
+    _forget(space, user_id, device_id)
+    return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
+
+
+def _forget(space: UserSpace, user_id: str, device_id: str) -> None:
+    found = find_user(space.state, user_id)
+    assert found is not None, f"user {user_id!r} had the device just now"
+    user, previous = found
+    left = [device for device in user.devices if device.device_id != device_id]
+    del user.devices[:]
+    user.devices.extend(left)
+    user.device_set_revision = space.revision
+    put_user(space, user_id, user, previous)

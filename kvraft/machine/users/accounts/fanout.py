@@ -1,0 +1,132 @@
+"""Queues a message for the devices of other users: group messages, sender copies, receipts and events.
+
+A full queue is skipped. A direct message does not pass through here, because its command belongs to its
+recipient.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Iterator, Sequence
+
+from kvraft.internal.v1 import cell_pb2
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.rows import Device, devices_and_blocks
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history
+from kvraft.machine.users.history.history_rows import Thread
+from kvraft.machine.users.queues import open_queue, queues
+from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.work import QUEUE_WORK
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT, Message
+
+BATCH_SIZE = 32
+"""Users or queues that are handled between two chances to pause."""
+
+Order = cell_pb2.Effect.Enqueue
+"""The body of an `enqueue` effect."""
+Recipient = tuple[str, tuple[str, ...], bool]
+"""A user, the devices that a message is for, and whether the user blocks its sender."""
+
+
+def new_event(space: UserSpace, sender_id: str, device_id: str, user_id: str, group_id: str) -> Message:
+    """Returns the envelope of an event in a group or, if `group_id` is empty, to a user."""
+    return Message(
+        message_id=f"event-{space.revision}",
+        sender_id=sender_id,
+        sender_device_id=device_id,
+        user_id=None if group_id else user_id,
+        group_id=group_id or None,
+        content_type=CONTENT_TYPE_EVENT,
+    )
+
+
+def size_of(message: Outgoing) -> int:
+    """Like `queues.size_of`. A member list counts too: receive windows and pages are bounded by this size."""
+    size_bytes = queues.size_of(message)
+    if message.content_type == CONTENT_TYPE_EVENT:
+        size_bytes += len("".join(Message.FromString(message.encoded).event.membership.user_ids).encode())
+    return size_bytes
+
+
+def recipients(state: StateReader, message: Outgoing | Message, user_ids: Iterable[str]) -> list[Recipient]:
+    """Returns the users that exist, without the device that sent the message."""
+    found: list[Recipient] = []
+    for user_id in user_ids:
+        row = state.get(keys.user_key(user_id))
+        if row is not None:
+            device_ids, blocked = devices_and_blocks(row)
+            if user_id == message.sender_id and message.content_type != CONTENT_TYPE_RECEIPT:
+                device_ids = tuple([each for each in device_ids if each != message.sender_device_id])
+            found.append((user_id, device_ids, blocked > 0 and blocks.rejects(state, user_id, message)))
+    return found
+
+
+def open_queues(
+    space: UserSpace, devices: Sequence[Device], size_bytes: int
+) -> Generator[int, None, tuple[list[OpenQueue], list[OpenQueue]]]:
+    """Opens queues in steps. Returns those with room for a message, and the others."""
+    accepting: list[OpenQueue] = []
+    full: list[OpenQueue] = []
+    for first in range(0, len(devices), BATCH_SIZE):
+        for user_id, device_id in devices[first : first + BATCH_SIZE]:
+            queue = OpenQueue(space, user_id, device_id)
+            (accepting if queue.has_room(size_bytes) else full).append(queue)
+        yield BATCH_SIZE
+    return accepting, full
+
+
+def enqueue(space: UserSpace, effect: Effect, accepting: list[OpenQueue]) -> Iterator[int]:
+    """Puts the message of an `enqueue` effect into open queues, in steps."""
+    if not accepting:
+        return
+    message, order = effect.message, effect.body
+    is_shared = message.group_id or (message.content_type == CONTENT_TYPE_RECEIPT and not effect.is_delayed)
+    times = order.due_ms, order.expire_ms
+    entry = open_queue.new_entry(
+        space, message, len(accepting) if is_shared else 1, times, order.collapse_key
+    )
+    entry.size_bytes, entry.revision, entry.accept_ms = size_of(message), effect.revision, effect.clock_ms
+    entry.request_receipt = message.request_receipt and bool(message.group_id)
+    for first in range(0, len(accepting), BATCH_SIZE):
+        open_queue.enqueue(entry, accepting[first : first + BATCH_SIZE], order.due_ms)
+        yield BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
+
+
+@effects.handler("enqueue")
+def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+    """`effect.prepared` may hold the result of `_address`."""
+    message, order = effect.message, effect.body
+    readers, accepting = effect.prepared or (yield from _address(space, user_ids, effect))
+    yield from enqueue(space, effect, accepting)
+    if order.log_number:
+        log = Thread(order.log_number, effect.revision, trimmed_revision=order.log_floor_revision)
+        author_id = "" if message.content_type == CONTENT_TYPE_EVENT else message.sender_id
+        for first in range(0, len(readers), BATCH_SIZE):
+            for user_id in readers[first : first + BATCH_SIZE]:
+                history.show(space, user_id, message.group_id, log, user_id == author_id)
+            yield 0
+
+
+def _address(
+    space: UserSpace, user_ids: Sequence[str], effect: Effect
+) -> Generator[int, None, tuple[list[str], list[OpenQueue]]]:
+    """Returns the users who receive a message, and those of their queues that have room."""
+    message, order = effect.message, effect.body
+    is_event, only_id = message.content_type == CONTENT_TYPE_EVENT, order.device_id
+    readers: list[str] = []
+    devices: list[Device] = []
+    for user_id, device_ids, is_blocking in recipients(space.state, message, user_ids):
+        # The only events that honor blocks are read receipts, which a block of any scope hides.
+        if not order.honors_blocks or not (
+            blocks.is_between(space.foreign, message.sender_id, user_id) if is_event else is_blocking
+        ):
+            readers.append(user_id)
+            devices += [(user_id, each) for each in device_ids if only_id in ("", each)]
+    if is_event and not effect.is_delayed:
+        space.looked_at += len(devices)
+    accepting, _ = yield from open_queues(space, devices, size_of(message))
+    return readers, accepting

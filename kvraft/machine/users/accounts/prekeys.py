@@ -1,0 +1,238 @@
+"""Prekeys: with which others write to a device that is offline, encrypted end to end.
+
+One-time prekeys of an algorithm go out in the order of their numbers, and whatever was taken stays taken: a
+device that uploads one again, because it has not heard what became of it, adds nothing. So none is ever given
+to two callers, whoever asks again and whichever node leads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from kvraft.api.limits import PREKEY_ALGORITHMS_MAX, PREKEYS_MAX, PREKEYS_TAKEN_MAX
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.results import Failed
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.rows import find_user, has_device
+from kvraft.machine.users.core.space import ROW_WORK, UserSpace
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import prekey_pb2
+
+_HOUR_MS = 60 * 60 * 1_000
+_OLD_TAKERS = 100
+"""Rows of earlier hours that go whenever somebody takes."""
+_DEVICE_WORK = ROW_WORK * 3 * PREKEY_ALGORITHMS_MAX
+
+Sets = dict[str, row_pb2.PrekeySetRow]
+"""By algorithm."""
+
+
+# --- reading --------------------------------------------------------------------------------------
+
+
+def find(state: StateReader, user_id: str, device_id: str) -> row_pb2.PrekeysRow | None:
+    """Returns what stands once for a device; None: it has uploaded nothing."""
+    row = state.get(keys.prekeys_key(user_id, device_id))
+    return None if row is None else row_pb2.PrekeysRow.FromString(row)
+
+
+def counts(state: StateReader, user_id: str, device_id: str) -> Iterator[prekey_pb2.PrekeyCount]:
+    """Yields what is left of each algorithm."""
+    yield from _counts(_sets(state, keys.prekeys_key(user_id, device_id)))
+
+
+def one_time(state: StateReader, user_id: str, device_id: str) -> Iterator[tuple[str, prekey_pb2.Prekey]]:
+    """Yields the one-time prekeys of a device, with their algorithms."""
+    prekeys = keys.prekeys_key(user_id, device_id)
+    for algorithm in _sets(state, prekeys):
+        for row_key, data in state.scan(*keys.one_time_prekeys_range(prekeys, algorithm)):
+            yield algorithm, prekey_pb2.Prekey(key_id=keys.seq_of_row(row_key), data=data)
+
+
+def last_resort(state: StateReader, user_id: str, device_id: str) -> Iterator[tuple[str, prekey_pb2.Prekey]]:
+    """Yields the prekeys that a device gives out once no one-time prekey is left, with their algorithms."""
+    for algorithm, row in _sets(state, keys.prekeys_key(user_id, device_id)).items():
+        if row.HasField("last_resort"):
+            yield algorithm, row.last_resort
+
+
+def _sets(state: StateReader, prekeys: bytes) -> Sets:
+    start, end = keys.prekey_sets_range(prekeys)
+    return {
+        keys.last_part(row_key, start): row_pb2.PrekeySetRow.FromString(row)
+        for row_key, row in state.scan(start, end)
+    }
+
+
+def _counts(sets: Sets) -> Iterator[prekey_pb2.PrekeyCount]:
+    for algorithm, row in sorted(sets.items()):
+        yield prekey_pb2.PrekeyCount(
+            algorithm=algorithm,
+            one_time=row.one_time,
+            last_key_id=row.last_key_id,
+            has_last_resort=row.HasField("last_resort"),
+        )
+
+
+# --- uploading ------------------------------------------------------------------------------------
+
+
+class _Upload(NamedTuple):
+    """What one brings."""
+
+    sets: Sets
+    """As they are to be, also those that stay as they are."""
+    one_time: dict[bytes, bytes]
+    """New rows."""
+    conflicts: list[prekey_pb2.PrekeyConflict]
+
+
+@command("upload_prekeys", work=ROW_WORK * PREKEYS_MAX)
+def upload(
+    space: UserSpace, request: prekey_pb2.UploadPrekeysRequest
+) -> prekey_pb2.UploadPrekeysResponse | Failed:
+    """Adds to the prekeys of a device; with another identity key, in the place of all it had."""
+    if not has_device(space.state, request.user_id, request.device_id):
+        return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
+    prekeys = keys.prekeys_key(request.user_id, request.device_id)
+    previous = space.get(prekeys)
+    device = row_pb2.PrekeysRow() if previous is None else row_pb2.PrekeysRow.FromString(previous)
+    identity_key = request.identity_key or device.identity_key
+    if not identity_key:
+        return Failed(Reason.IDENTITY_KEY_MISSING)
+    begins_anew = identity_key != device.identity_key
+    planned = _plan(space.state, prekeys, request, {} if begins_anew else _sets(space.state, prekeys))
+    if len(planned.sets) > PREKEY_ALGORITHMS_MAX or any(
+        each.one_time > PREKEYS_MAX for each in planned.sets.values()
+    ):
+        return Failed(Reason.TOO_MANY_PREKEYS)
+    if begins_anew:
+        remove(space, request.user_id, request.device_id)
+        previous, device = None, row_pb2.PrekeysRow(identity_key=identity_key)
+    if request.HasField("signed_prekey"):
+        device.signed_prekey.CopyFrom(request.signed_prekey)
+    _put(space, prekeys, device.SerializeToString(deterministic=True), previous)
+    for row_key, data in planned.one_time.items():
+        space.put(row_key, data, None)
+    for algorithm, row in planned.sets.items():
+        row_key = keys.prekey_set_key(prekeys, algorithm)
+        _put(space, row_key, row.SerializeToString(deterministic=True), space.get(row_key))
+    return prekey_pb2.UploadPrekeysResponse(counts=_counts(planned.sets), conflicts=planned.conflicts)
+
+
+def _plan(
+    state: StateReader, prekeys: bytes, request: prekey_pb2.UploadPrekeysRequest, sets: Sets
+) -> _Upload:
+    """Returns what an upload brings to a device that has these sets."""
+    planned = _Upload(sets, {}, [])
+    for each in request.sets:
+        row = sets.setdefault(each.algorithm, row_pb2.PrekeySetRow())
+        if each.HasField("last_resort"):
+            row.last_resort.CopyFrom(each.last_resort)
+            row.last_key_id = max(row.last_key_id, each.last_resort.key_id)
+        there = row.one_time > 0
+        for prekey in each.one_time:
+            if prekey.key_id <= row.taken_key_id:
+                continue
+            row_key = keys.one_time_prekey_key(prekeys, each.algorithm, prekey.key_id)
+            known = state.get(row_key) if there else None
+            if known is None:
+                planned.one_time[row_key] = prekey.data
+                row.one_time += 1
+                row.last_key_id = max(row.last_key_id, prekey.key_id)
+            elif known != prekey.data:
+                planned.conflicts.append(
+                    prekey_pb2.PrekeyConflict(algorithm=each.algorithm, key_id=prekey.key_id)
+                )
+    return planned
+
+
+def _put(space: UserSpace, row_key: bytes, row: bytes, previous: bytes | None) -> None:
+    if row != previous:
+        space.put(row_key, row, previous)
+
+
+def remove(space: UserSpace, user_id: str, device_id: str) -> None:
+    """Removes everything that a device has uploaded."""
+    prekeys = keys.prekeys_key(user_id, device_id)
+    for row_key, row in list(space.state.scan(prekeys, prefix_end(prekeys))):
+        space.delete(row_key, row)
+
+
+def forget_one_time(space: UserSpace, user_id: str, device_id: str) -> None:
+    """Removes the one-time prekeys of a device, as if all had been taken that it has uploaded."""
+    prekeys = keys.prekeys_key(user_id, device_id)
+    for algorithm, row in _sets(space.state, prekeys).items():
+        for row_key, data in list(space.state.scan(*keys.one_time_prekeys_range(prekeys, algorithm))):
+            space.delete(row_key, data)
+        set_key = keys.prekey_set_key(prekeys, algorithm)
+        row.one_time, row.taken_key_id = 0, row.last_key_id
+        _put(space, set_key, row.SerializeToString(deterministic=True), space.get(set_key))
+
+
+# --- taking ---------------------------------------------------------------------------------------
+
+
+@command("take_prekeys", work=2 * _DEVICE_WORK)
+def take(space: UserSpace, request: prekey_pb2.TakePrekeysRequest) -> prekey_pb2.TakePrekeysResponse | Failed:
+    """Takes what one needs to write to a user."""
+    found = find_user(space.state, request.user_id)
+    if found is None:
+        return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
+    user, _ = found
+    response = prekey_pb2.TakePrekeysResponse(device_set_revision=user.device_set_revision)
+    for device in user.devices:
+        if request.device_ids and device.device_id not in request.device_ids:
+            continue
+        row = find(space.state, request.user_id, device.device_id)
+        if row is None:
+            continue
+        bundle = response.bundles.add(device_id=device.device_id, identity_key=row.identity_key)
+        if row.HasField("signed_prekey"):
+            bundle.signed_prekey.CopyFrom(row.signed_prekey)
+        prekeys = keys.prekeys_key(request.user_id, device.device_id)
+        may_have_own = not request.actor_id or _counts_as_taken(space, prekeys, request.actor_id)
+        for algorithm, row_of_set in _sets(space.state, prekeys).items():
+            taken = _take(space, prekeys, algorithm, row_of_set) if may_have_own else None
+            if taken is not None:
+                bundle.prekeys.add(algorithm=algorithm, prekey=taken)
+            elif row_of_set.HasField("last_resort"):
+                bundle.prekeys.add(algorithm=algorithm, prekey=row_of_set.last_resort, is_last_resort=True)
+    return response
+
+
+def _take(
+    space: UserSpace, prekeys: bytes, algorithm: str, row: row_pb2.PrekeySetRow
+) -> prekey_pb2.Prekey | None:
+    """Takes the one-time prekey with the lowest number; None: there is none."""
+    first = next(space.state.scan(*keys.one_time_prekeys_range(prekeys, algorithm)), None)
+    if first is None:
+        return None
+    row_key, data = first
+    previous = row.SerializeToString(deterministic=True)
+    row.one_time -= 1
+    row.taken_key_id = keys.seq_of_row(row_key)
+    space.delete(row_key, data)
+    space.put(keys.prekey_set_key(prekeys, algorithm), row.SerializeToString(deterministic=True), previous)
+    return prekey_pb2.Prekey(key_id=row.taken_key_id, data=data)
+
+
+def _counts_as_taken(space: UserSpace, prekeys: bytes, actor_id: str) -> bool:
+    """Counts that somebody takes of a device; False: as often as they may within the hour, since whoever
+    takes all leaves to everybody else the last resort."""
+    hour = space.clock_ms // _HOUR_MS
+    earlier = (keys.prekey_taker_key(prekeys, 0), keys.prekey_taker_key(prekeys, hour))
+    for row_key, row in list(islice(space.state.scan(*earlier), _OLD_TAKERS)):
+        space.delete(row_key, row)
+    row_key = keys.prekey_taker_key(prekeys, hour, actor_id)
+    previous = space.get(row_key)
+    count = 0 if previous is None else previous[0]
+    if count == PREKEYS_TAKEN_MAX:
+        return False
+    space.put(row_key, bytes((count + 1,)), previous)
+    return True

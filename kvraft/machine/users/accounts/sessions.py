@@ -1,0 +1,213 @@
+"""Sessions: where each device is connected, for as long as a lease lives.
+
+A session is one row beside its user, and a second one at its lease, by which the end of the lease finds it;
+a lease has a row for each slot in which it has sessions.
+Whoever opens one takes the place of the session before; its epoch, the revision, tells the two apart.
+
+What begins and ends is recorded in the history under both rows, so that it can be watched by user and by
+lease; a session that moves to another lease is seen at both. There a row is either a `Session` or, where one
+has ended, the one byte of its `SessionEnd`; the row before it is the session that there was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvraft.api.limits import DAY_MS
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import cell_pb2
+from kvraft.internal.v1.cell_pb2 import StateRow
+from kvraft.machine import features, leases
+from kvraft.machine.keys import lease_key
+from kvraft.machine.results import Failed
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import effects, keys, placement
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.registry import command, reading
+from kvraft.machine.users.core.rows import find_device, find_user, put_user
+from kvraft.machine.users.core.space import SessionEnd, UserSpace
+from kvraft.machine.users.push import push_tokens
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import session_pb2
+
+
+def find(state: StateReader, user_id: str, device_id: str) -> session_pb2.Session | None:
+    """Returns the session of a device, if it has one."""
+    row = state.get(keys.session_key(user_id, device_id))
+    return None if row is None else session_pb2.Session.FromString(row)
+
+
+def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[session_pb2.Session]:
+    """Yields the sessions of a user by device, those behind the device `after`."""
+    start, end = keys.of_user_range(user_id, b"s")
+    for _, row in state.scan(keys.session_key(user_id, after) + b"\x00" if after else start, end):
+        yield session_pb2.Session.FromString(row)
+
+
+def of_lease(
+    state: StateReader, lease_id: int, after: tuple[str, str] | None = None, first_shard: int = 0
+) -> Iterator[tuple[str, str]]:
+    """Yields user and device of each session of a lease, slot by slot, those behind the session `after`."""
+    behind = keys.lease_session_key(lease_id, *after) if after else b""
+    first = keys.slot_of_row(behind) if after else int.from_bytes(placement.first_slot(first_shard))
+    for slot_row, _ in placement.served(state).scan(*keys.lease_slot_range(lease_id, first)):
+        _, slot = keys.slot_of_lease_row(slot_row)
+        start, end = keys.lease_session_range(slot, lease_id)
+        for row_key, _ in state.scan(max(start, behind + b"\x00"), end):
+            _, user_id, device_id = keys.session_of_lease_row(row_key)
+            yield user_id, device_id
+
+
+def end_of_row(row: bytes) -> SessionEnd | None:
+    """Returns why a session ended, if this is what a row of the history says; None: the row is a
+    `Session`."""
+    return SessionEnd(row[0]) if len(row) == 1 else None
+
+
+@command("open_session", reads=lambda request: reading(lease_key(request.lease_id)))
+def open_session(
+    space: UserSpace, request: session_pb2.OpenSessionRequest
+) -> session_pb2.OpenSessionResponse | Failed:
+    """Opens the session of a device, or takes it over."""
+    user_id, device_id, lease_id = request.user_id, request.device_id, request.lease_id
+    found = find_user(space.state, user_id)
+    if found is None or find_device(found[0], device_id) is None:
+        return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    if leases.get_own(space.foreign, lease_id, space.space.caller) is None:
+        return Failed(Reason.LEASE_EXPIRED)
+    row_key = keys.session_key(user_id, device_id)
+    previous = space.get(row_key)
+    if previous is not None and request.mode == session_pb2.OPEN_MODE_FAIL_IF_OPEN:
+        return Failed(Reason.SESSION_OPEN)
+
+    session = session_pb2.Session(
+        user_id=user_id,
+        device_id=device_id,
+        epoch=space.revision,
+        lease_id=lease_id,
+        gateway_address=request.gateway_address,
+        info=request.info,
+    )
+    session.open_time.FromMilliseconds(space.clock_ms)
+    row = session.SerializeToString(deterministic=True)
+    space.put(row_key, row, previous)
+    watched = [row_key]
+    replaced_epoch = replaced_lease_id = 0
+    if previous is not None:
+        replaced = session_pb2.Session.FromString(previous)
+        replaced_epoch, replaced_lease_id = replaced.epoch, replaced.lease_id
+    if replaced_lease_id != lease_id:
+        _attach(space, lease_id, user_id, device_id)
+    if replaced_lease_id not in (0, lease_id):
+        _detach(space, replaced_lease_id, user_id, device_id)
+        watched.append(keys.lease_history_key(replaced_lease_id, user_id, device_id))
+    _record(space, user_id, [*watched, keys.lease_history_key(lease_id, user_id, device_id)], row, previous)
+    space.touched.sessions[user_id, device_id] = None
+    if previous is None:
+        push_tokens.session_changed(space, user_id, device_id)
+    return session_pb2.OpenSessionResponse(session=session, replaced_epoch=replaced_epoch)
+
+
+@command("close_session")
+def close_session(
+    space: UserSpace, request: session_pb2.CloseSessionRequest
+) -> session_pb2.CloseSessionResponse:
+    """Closes a session that is still the one of this epoch."""
+    session = find(space.state, request.user_id, request.device_id)
+    closed = session is not None and session.epoch == request.epoch
+    if closed:
+        end(space, request.user_id, request.device_id, SessionEnd.CLOSED)
+    return session_pb2.CloseSessionResponse(closed=closed)
+
+
+@command("revoke_sessions")
+def revoke_sessions(
+    space: UserSpace, request: session_pb2.RevokeSessionsRequest
+) -> session_pb2.RevokeSessionsResponse | Failed:
+    """Logs a user out, or one device."""
+    user_id, device_id = request.user_id, request.device_id
+    found = find_user(space.state, user_id)
+    revoked = find_device(found[0], device_id) if found is not None and device_id else None
+    response = session_pb2.RevokeSessionsResponse()
+    response.revoke_time.FromMilliseconds(space.clock_ms)
+    if found is None or (device_id and revoked is None):
+        if space.level >= features.DURABLE_REVOCATION and revocations.has_issuers(space.state):
+            # A token may exist for a device that is not registered yet, or not any more.
+            revocations.record(space, user_id, {device_id: space.clock_ms})
+            return response
+        if found is None:
+            return Failed(Reason.USER_NOT_FOUND, name=user_id)
+        return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    user, previous = found
+    revocations.record(space, user_id, {device_id: space.clock_ms})
+    if revoked is None:
+        user.revoke_time_ms = space.clock_ms
+    else:
+        revoked.revoke_time.CopyFrom(response.revoke_time)
+    put_user(space, user_id, user, previous)
+    for device in [revoked] if revoked is not None else user.devices:
+        push_tokens.remove(space, user_id, device.device_id)
+        response.closed_sessions += end(space, user_id, device.device_id, SessionEnd.REVOKED)
+    return response
+
+
+def end(space: UserSpace, user_id: str, device_id: str, why: SessionEnd) -> bool:
+    """Ends the session of a device. False: it has none, and nothing was changed."""
+    row_key = keys.session_key(user_id, device_id)
+    previous = space.get(row_key)
+    if previous is None:
+        return False
+    lease_id = session_pb2.Session.FromString(previous).lease_id
+    space.delete(row_key, previous)
+    _detach(space, lease_id, user_id, device_id)
+    _remember_last_seen(space, user_id)
+    ended = bytes((why,))
+    _record(space, user_id, [row_key, keys.lease_history_key(lease_id, user_id, device_id)], ended, previous)
+    space.touched.sessions[user_id, device_id] = why
+    push_tokens.session_changed(space, user_id, device_id)
+    return True
+
+
+def _record(
+    space: UserSpace, user_id: str, row_keys: list[bytes], row: bytes, previous: bytes | None
+) -> None:
+    """Records a change for watches. Cell 0 serves them all, so that they have one order."""
+    changes = cell_pb2.Effect.SessionChanges(
+        rows=[StateRow(key=row_key, value=row) for row_key in row_keys],
+        previous=[StateRow(value=previous)] * len(row_keys),
+    )
+    effects.send(space, user_id, [effects.HOME], Effect(space, "sessions", changes))
+
+
+@effects.handler("sessions")
+def _receive(space: UserSpace, _: object, effect: Effect) -> None:
+    for row, previous in zip(effect.body.rows, effect.body.previous, strict=True):
+        space.space.record(row.key, row.value, previous.value if previous.HasField("value") else None)
+
+
+def _attach(space: UserSpace, lease_id: int, user_id: str, device_id: str) -> None:
+    """Adds a session to those of a lease."""
+    row_key = keys.lease_session_key(lease_id, user_id, device_id)
+    space.put(row_key, keys.NO_ROW, None)
+    slot_row = keys.lease_slot_key(lease_id, keys.slot_of_row(row_key))
+    if space.get(slot_row) is None:
+        space.put(slot_row, keys.NO_ROW, None)
+
+
+def _detach(space: UserSpace, lease_id: int, user_id: str, device_id: str) -> None:
+    """Removes a session from those of its lease."""
+    row_key = keys.lease_session_key(lease_id, user_id, device_id)
+    space.delete(row_key, keys.NO_ROW)
+    slot = keys.slot_of_row(row_key)
+    if next(space.state.scan(*keys.lease_session_range(slot, lease_id)), None) is None:
+        space.delete(keys.lease_slot_key(lease_id, slot), keys.NO_ROW)
+
+
+def _remember_last_seen(space: UserSpace, user_id: str) -> None:
+    found = find_user(space.state, user_id)
+    assert found is not None, f"user {user_id!r} has a session and no row"
+    user, previous = found
+    day_ms = space.clock_ms - space.clock_ms % DAY_MS
+    if user.last_seen_day_ms != day_ms:
+        user.last_seen_day_ms = day_ms
+        put_user(space, user_id, user, previous)

@@ -1,0 +1,1 @@
+"""Roles, principals, tokens and issuers (`rbac`), revoked JWTs (`revocations`) and the `audit` log."""

@@ -1,0 +1,91 @@
+"""Audit entries: what was done with users as a whole, of whom only a digest is kept, with rights, and with
+the cluster.
+
+A row is the entry's number, 8 bytes big-endian, and the entry. The numbers are contiguous, so the first and
+the last one tell how many there are. Each entry has the hash of the one before: none can be changed, or left
+out, without all that come after it.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from hashlib import sha256
+
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import admin_pb2, user_data_pb2
+
+ENTRIES_MAX = 100_000
+"""Beyond it the oldest one goes."""
+
+_NUMBER = struct.Struct(">Q")
+
+
+def record(
+    space: UserSpace,
+    action: admin_pb2.AuditEntry.Action,
+    *,
+    user_id: str = "",
+    subject: str = "",
+    note: str = "",
+) -> None:
+    """Adds the entry of this revision: about a user, or about what principals may do."""
+    entry = admin_pb2.AuditEntry(
+        revision=space.revision,
+        action=action,
+        user_id_sha256=sha256(user_id.encode()).digest() if user_id else b"",
+        subject=subject,
+        note=note,
+        principal=space.space.caller.name,
+    )
+    entry.time.FromMilliseconds(space.clock_ms)
+    number = 1
+    for _, last in space.state.scan(*keys.AUDIT, reverse=True):
+        number = _number(last) + 1
+        entry.previous_sha256 = sha256(last[_NUMBER.size :]).digest()
+        break
+    space.put(
+        keys.audit_key(space.revision),
+        _NUMBER.pack(number) + entry.SerializeToString(deterministic=True),
+        None,
+    )
+    row_key, first = next(iter(space.state.scan(*keys.AUDIT)))
+    if number - _number(first) >= ENTRIES_MAX:
+        space.delete(row_key, first)
+
+
+@command("record_operation")
+def record_operation(
+    space: UserSpace, command: user_data_pb2.RecordOperationCommand
+) -> user_data_pb2.RecordOperationResponse:
+    """Remembers that somebody operates the cluster, or reads all of its data."""
+    record(space, admin_pb2.AuditEntry.ACTION_OPERATE, subject=command.subject)
+    return user_data_pb2.RecordOperationResponse()
+
+
+def decode(row: bytes) -> admin_pb2.AuditEntry:
+    """Returns the entry of a row. Raises google.protobuf.message.DecodeError."""
+    return admin_pb2.AuditEntry.FromString(row[_NUMBER.size :])
+
+
+def erasures_after(state: StateReader, revision: int) -> Iterator[admin_pb2.AuditEntry]:
+    """Yields the erasures after a revision."""
+    for _, row in state.scan(keys.audit_key(revision + 1), keys.AUDIT[1]):
+        entry = decode(row)
+        if entry.action == admin_pb2.AuditEntry.ACTION_ERASE_USER:
+            yield entry
+
+
+def rules_out_erasure(state: StateReader, revision: int) -> bool:
+    """Returns whether the log reaches back to an applied revision and shows no erasure at it."""
+    if (row := state.get(keys.audit_key(revision))) is not None:
+        return decode(row).action != admin_pb2.AuditEntry.ACTION_ERASE_USER
+    oldest = next(state.scan(*keys.AUDIT), None)
+    return oldest is None or _number(oldest[1]) == 1 or oldest[0] < keys.audit_key(revision)
+
+
+def _number(row: bytes) -> int:
+    return int(_NUMBER.unpack_from(row)[0])

@@ -1,0 +1,382 @@
+"""Who may do what, as rows: roles, principals, and the digests of their tokens.
+
+Each change also writes the row that says whether rights count, with its revision: who keeps something of all
+this looks at one row to know whether it still holds (`kvraft.rpc.authority`).
+
+Where rights count, somebody can change them: a change after which nobody could is refused.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from kvraft.api.limits import DAY_MS, ISSUERS_MAX, PRINCIPALS_MAX, ROLES_MAX, TOKEN_DAYS_MAX, TOKENS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine import features
+from kvraft.machine.caller import END_USER, NOBODY, Caller
+from kvraft.machine.results import Failed
+from kvraft.machine.users.auth import audit, revocations
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.space import ROW_WORK, UserSpace
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import admin_pb2, auth_pb2, kv_pb2, operation_pb2
+
+RowT = TypeVar("RowT", bound=Message)
+_REVISION = struct.Struct(">Q")
+
+_Action = admin_pb2.AuditEntry
+_READ, _WRITE, _ADMIN = operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE, operation_pb2.ACCESS_ADMIN
+_ALL_KEYS = kv_pb2.KeyRange()
+
+
+def _role(name: str, *grants: auth_pb2.Grant) -> auth_pb2.AuthRole:
+    return auth_pb2.AuthRole(name=name, grants=grants)
+
+
+def _on(access: operation_pb2.Access, resource: operation_pb2.Resource) -> auth_pb2.Grant:
+    return auth_pb2.Grant(access=access, resource=resource)
+
+
+BUILT_IN: Mapping[str, auth_pb2.AuthRole] = {
+    role.name: role
+    for role in (
+        _role(
+            "admin",
+            auth_pb2.Grant(access=_WRITE, keys=_ALL_KEYS),
+            auth_pb2.Grant(access=_ADMIN, users=""),
+            _on(_ADMIN, operation_pb2.RESOURCE_CLUSTER),
+            _on(_ADMIN, operation_pb2.RESOURCE_AUTH),
+            _on(_READ, operation_pb2.RESOURCE_ALL_DATA),
+        ),
+        _role("operator", _on(_ADMIN, operation_pb2.RESOURCE_CLUSTER)),
+        _role(
+            "service",
+            auth_pb2.Grant(access=_WRITE, keys=_ALL_KEYS),
+            auth_pb2.Grant(access=_WRITE, users=""),
+        ),
+        _role("backup", _on(_READ, operation_pb2.RESOURCE_ALL_DATA)),
+        _role("viewer", _on(_READ, operation_pb2.RESOURCE_CLUSTER)),
+    )
+}
+"""The roles that are there by themselves. Commands depend on them: a new one belongs to a feature level."""
+
+
+# --- reading --------------------------------------------------------------------------------------
+
+
+def find_principal(state: StateReader, name: str) -> auth_pb2.Principal | None:
+    """Returns a principal."""
+    row = state.get(keys.principal_key(name))
+    return None if row is None else auth_pb2.Principal.FromString(row)
+
+
+def find_token(state: StateReader, token: str) -> auth_pb2.Token | None:
+    """Returns what is known of a token as it was shown."""
+    row = state.get(keys.token_key(sha256(token.encode()).digest()))
+    return None if row is None else auth_pb2.Token.FromString(row)
+
+
+def grants_of(state: StateReader, roles: Iterable[str]) -> Iterator[auth_pb2.Grant]:
+    """Yields all that these roles grant; one that was deleted grants nothing."""
+    for name in roles:
+        role = BUILT_IN.get(name)
+        if role is None and (row := state.get(keys.role_key(name))) is not None:
+            role = auth_pb2.AuthRole.FromString(row)
+        if role is not None:
+            yield from role.grants
+
+
+def rows(state: StateReader, of: tuple[bytes, bytes], message: type[RowT]) -> Iterator[RowT]:
+    """Yields what lies in `keys.ROLES`, `PRINCIPALS` or `TOKENS`."""
+    for _, row in state.scan(*of):
+        yield message.FromString(row)
+
+
+def rights_changed(state: StateReader, caller: Caller) -> bool:
+    """Returns whether a caller's permissions changed after a node, possibly lagging, admitted the command."""
+    name = caller.name
+    if name.startswith(END_USER):
+        if revocations.find(state, name.removeprefix(END_USER)).revision > caller.rights_revision:
+            return True
+        name = END_USER  # one row covers all end users
+    row = state.get(keys.rights_change_key(name))
+    return row is not None and _REVISION.unpack(row)[0] > caller.rights_revision
+
+
+# --- changing -------------------------------------------------------------------------------------
+
+
+@command("enable_auth")
+def enable(space: UserSpace, _: auth_pb2.EnableAuthRequest) -> auth_pb2.EnableAuthResponse | Failed:
+    """Lets rights count, if somebody is left who can change them."""
+    if not _is_administered(space, space.state):
+        return Failed(Reason.NO_ADMIN)
+    _fence(space, NOBODY.name)
+    _changed(space, _Action.ACTION_ENABLE_AUTH, enabled=True)
+    return auth_pb2.EnableAuthResponse()
+
+
+@command("disable_auth")
+def disable(space: UserSpace, _: auth_pb2.DisableAuthRequest) -> auth_pb2.DisableAuthResponse:
+    """Lets nobody be asked for rights any more."""
+    _changed(space, _Action.ACTION_DISABLE_AUTH, enabled=False)
+    return auth_pb2.DisableAuthResponse()
+
+
+@command("update_role")
+def update_role(
+    space: UserSpace, request: auth_pb2.UpdateRoleRequest
+) -> auth_pb2.UpdateRoleResponse | Failed:
+    """Writes a role as it is to be."""
+    if request.role.name in BUILT_IN:
+        return Failed(Reason.INVALID_ARGUMENT, name=request.role.name)
+    if _locks_out(space, keys.role_key(request.role.name), request.role):
+        return Failed(Reason.NO_ADMIN)
+    if not _put(space, keys.role_key(request.role.name), request.role, keys.ROLES, ROLES_MAX):
+        return Failed(Reason.TOO_MANY_RIGHTS, ROLES_MAX)
+    _withdraw(space, _who_has(space, request.role.name))
+    _changed(space, _Action.ACTION_UPDATE_ROLE, request.role.name)
+    return auth_pb2.UpdateRoleResponse()
+
+
+@command("delete_role")
+def delete_role(
+    space: UserSpace, request: auth_pb2.DeleteRoleRequest
+) -> auth_pb2.DeleteRoleResponse | Failed:
+    """Deletes a role; who has it keeps its name, which grants nothing."""
+    if _locks_out(space, keys.role_key(request.role), None):
+        return Failed(Reason.NO_ADMIN)
+    if not _delete(space, keys.role_key(request.role)):
+        return Failed(Reason.ROLE_NOT_FOUND, name=request.role)
+    _withdraw(space, _who_has(space, request.role))
+    _changed(space, _Action.ACTION_DELETE_ROLE, request.role)
+    return auth_pb2.DeleteRoleResponse()
+
+
+@command("update_principal")
+def update_principal(
+    space: UserSpace, request: auth_pb2.UpdatePrincipalRequest
+) -> auth_pb2.UpdatePrincipalResponse | Failed:
+    """Writes a principal, whose roles there are."""
+    principal = request.principal
+    for role in principal.roles:
+        if role not in BUILT_IN and space.get(keys.role_key(role)) is None:
+            return Failed(Reason.ROLE_NOT_FOUND, name=role)
+    if _locks_out(space, keys.principal_key(principal.name), principal, principal.name):
+        return Failed(Reason.NO_ADMIN)
+    if not _put(space, keys.principal_key(principal.name), principal, keys.PRINCIPALS, PRINCIPALS_MAX):
+        return Failed(Reason.TOO_MANY_RIGHTS, PRINCIPALS_MAX)
+    _withdraw(space, [principal.name])
+    _changed(space, _Action.ACTION_UPDATE_PRINCIPAL, principal.name)
+    return auth_pb2.UpdatePrincipalResponse()
+
+
+@command("delete_principal")
+def delete_principal(
+    space: UserSpace, request: auth_pb2.DeletePrincipalRequest
+) -> auth_pb2.DeletePrincipalResponse | Failed:
+    """Deletes a principal with their tokens."""
+    if _locks_out(space, keys.principal_key(request.principal), None, request.principal):
+        return Failed(Reason.NO_ADMIN)
+    if not _delete(space, keys.principal_key(request.principal)):
+        return Failed(Reason.PRINCIPAL_NOT_FOUND, name=request.principal)
+    for token_key, token in list(space.state.scan(*keys.TOKENS)):
+        if auth_pb2.Token.FromString(token).principal == request.principal:
+            space.delete(token_key, token)
+    _withdraw(space, [request.principal])
+    _changed(space, _Action.ACTION_DELETE_PRINCIPAL, request.principal)
+    return auth_pb2.DeletePrincipalResponse()
+
+
+@command("create_token")
+def create_token(
+    space: UserSpace, request: auth_pb2.CreateTokenRequest
+) -> auth_pb2.CreateTokenResponse | Failed:
+    """Lets a token stand for a principal; the same digest once more changes nothing."""
+    token_id = request.sha256[:8].hex()
+    if space.get(keys.principal_key(request.principal)) is None:
+        return Failed(Reason.PRINCIPAL_NOT_FOUND, name=request.principal)
+    if space.get(keys.token_key(request.sha256)) is None:
+        if not 0 < request.expire_time.ToMilliseconds() - space.clock_ms <= TOKEN_DAYS_MAX * DAY_MS:
+            return Failed(Reason.TIME_NOT_AHEAD)
+        tokens = _all(space, keys.TOKENS, auth_pb2.Token)
+        if sum(each.principal == request.principal for each in tokens) >= TOKENS_MAX:
+            return Failed(Reason.TOO_MANY_RIGHTS, TOKENS_MAX)
+        token = auth_pb2.Token(
+            token_id=token_id,
+            principal=request.principal,
+            expire_time=request.expire_time,
+            note=request.note,
+        )
+        token.create_time.FromMilliseconds(space.clock_ms)
+        space.put(keys.token_key(request.sha256), token.SerializeToString(deterministic=True), None)
+        _changed(space, _Action.ACTION_CREATE_TOKEN, token_id)
+    return auth_pb2.CreateTokenResponse(token_id=token_id)
+
+
+@command("delete_token")
+def delete_token(
+    space: UserSpace, request: auth_pb2.DeleteTokenRequest
+) -> auth_pb2.DeleteTokenResponse | Failed:
+    """Ends a token."""
+    for row_key, row in space.state.scan(*keys.TOKENS):
+        space.looked_at += 1
+        token = auth_pb2.Token.FromString(row)
+        if token.token_id == request.token_id:
+            if _locks_out(space, row_key, None, token.principal):
+                return Failed(Reason.NO_ADMIN)
+            space.delete(row_key, row)
+            _fence(space, token.principal)
+            _changed(space, _Action.ACTION_DELETE_TOKEN, request.token_id)
+            return auth_pb2.DeleteTokenResponse()
+    return Failed(Reason.TOKEN_NOT_FOUND, name=request.token_id)
+
+
+@command("update_issuer")
+def update_issuer(
+    space: UserSpace, request: auth_pb2.UpdateIssuerRequest
+) -> auth_pb2.UpdateIssuerResponse | Failed:
+    """Writes who signs tokens for end users, and with which keys."""
+    issuer, row_key = request.issuer, keys.issuer_key(request.issuer.name)
+    stored = auth_pb2.Issuer.FromString(space.get(row_key) or b"")
+    if request.HasField("expected") and request.expected != stored:
+        return Failed(Reason.ISSUER_NOT_FOUND, name=issuer.name)
+    if issuer.jwks_url and not issuer.jwks and issuer.jwks_url == stored.jwks_url:
+        issuer = auth_pb2.Issuer(jwks=stored.jwks)
+        issuer.MergeFrom(request.issuer)
+    if not _put(space, row_key, issuer, keys.ISSUERS, ISSUERS_MAX):
+        return Failed(Reason.TOO_MANY_RIGHTS, ISSUERS_MAX)
+    _changed(space, _Action.ACTION_UPDATE_ISSUER, request.issuer.name)
+    return auth_pb2.UpdateIssuerResponse()
+
+
+@command("delete_issuer")
+def delete_issuer(
+    space: UserSpace, request: auth_pb2.DeleteIssuerRequest
+) -> auth_pb2.DeleteIssuerResponse | Failed:
+    """Deletes an issuer: nobody is let in any more for whom it has signed."""
+    if not _delete(space, keys.issuer_key(request.issuer)):
+        return Failed(Reason.ISSUER_NOT_FOUND, name=request.issuer)
+    _fence(space, END_USER)
+    _changed(space, _Action.ACTION_DELETE_ISSUER, request.issuer)
+    return auth_pb2.DeleteIssuerResponse()
+
+
+def _who_has(space: UserSpace, role: str) -> list[str]:
+    """Returns the principals with a role."""
+    return [each.name for each in _all(space, keys.PRINCIPALS, auth_pb2.Principal) if role in each.roles]
+
+
+def _withdraw(space: UserSpace, principals: Iterable[str]) -> None:
+    """Lets no command be applied any more that these were let in with before."""
+    for name in principals:
+        row_key = keys.rights_change_key(name)
+        space.put(row_key, _REVISION.pack(space.revision), space.get(row_key))
+
+
+def _fence(space: UserSpace, caller: str) -> None:
+    """Rejects the in-flight commands of a caller whose credentials may have become invalid."""
+    if space.level >= features.DURABLE_REVOCATION:
+        _withdraw(space, [caller])
+
+
+def _put(space: UserSpace, row_key: bytes, message: Message, of: tuple[bytes, bytes], count_max: int) -> bool:
+    """Writes a row. False: there are too many of them."""
+    previous = space.get(row_key)
+    if previous is None and sum(1 for _ in space.state.scan(*of)) >= count_max:
+        return False
+    space.put(row_key, message.SerializeToString(deterministic=True), previous)
+    return True
+
+
+def _delete(space: UserSpace, row_key: bytes) -> bool:
+    """Deletes a row. False: there was none."""
+    row = space.get(row_key)
+    if row is None:
+        return False
+    space.delete(row_key, row)
+    return True
+
+
+def _changed(
+    space: UserSpace,
+    action: admin_pb2.AuditEntry.Action,
+    subject: str = "",
+    *,
+    enabled: bool | None = None,
+) -> None:
+    """Notes that what is known of rights does not hold any more, and who has changed what."""
+    previous = space.get(keys.AUTH)
+    if enabled is None:
+        enabled = previous is not None and row_pb2.AuthRow.FromString(previous).enabled
+    row = row_pb2.AuthRow(enabled=enabled, revision=space.revision)
+    space.put(keys.AUTH, row.SerializeToString(deterministic=True), previous)
+    audit.record(space, action, subject=subject)
+
+
+def _all(space: UserSpace, of: tuple[bytes, bytes], message: type[RowT]) -> Iterator[RowT]:
+    """Yields the same as `rows`, as work of a command."""
+    for each in rows(space.state, of, message):
+        space.looked_at += 1
+        yield each
+
+
+@dataclass(frozen=True, slots=True)
+class _Changed:
+    """A state as it is to be: with one row written anew, or without it."""
+
+    state: StateReader
+    row_key: bytes
+    row: bytes | None
+
+    def get(self, key: bytes) -> bytes | None:
+        return self.row if key == self.row_key else self.state.get(key)
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        for key, row in self.state.scan(start, end, reverse=reverse):
+            changed = self.row if key == self.row_key else row
+            if changed is not None:
+                yield key, changed
+
+
+def _locks_out(space: UserSpace, row_key: bytes, message: Message | None, principal: str = "") -> bool:
+    """Returns whether nobody could change rights any more if a row was written so (None: deleted), where
+    somebody can now. A node may do it: that ends all tokens which makes a cluster out of a backup.
+    `principal`: whose row it is, if it is of one."""
+    auth_row = space.get(keys.AUTH)
+    if not space.space.caller.name or auth_row is None or not row_pb2.AuthRow.FromString(auth_row).enabled:
+        return False
+    if principal and not _may_administer(space.state, principal):
+        return False
+    row = None if message is None else message.SerializeToString(deterministic=True)
+    changed = _Changed(space.state, row_key, row)
+    return not _is_administered(space, changed) and _is_administered(space, space.state)
+
+
+def _is_administered(space: UserSpace, state: StateReader) -> bool:
+    """Returns whether somebody can change rights, who has a token for it. `state`: that of the space, or what
+    it would be."""
+    for token in rows(state, keys.TOKENS, auth_pb2.Token):
+        space.looked_at += ROW_WORK
+        if token.expire_time.ToMilliseconds() > space.clock_ms and _may_administer(state, token.principal):
+            return True
+    return False
+
+
+def _may_administer(state: StateReader, name: str) -> bool:
+    """Returns whether a principal may change rights."""
+    principal = find_principal(state, name)
+    return principal is not None and any(
+        grant.resource == operation_pb2.RESOURCE_AUTH and grant.access == _ADMIN
+        for grant in grants_of(state, principal.roles)
+    )

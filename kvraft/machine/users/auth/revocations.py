@@ -1,0 +1,175 @@
+"""Revocation records: the issue time up to which a user's JWTs are refused.
+
+A record is stored apart from the user's rows, so it survives device removal and erasure. It holds digests
+instead of IDs and is deleted once every token that it covers has expired. Below the feature level
+`DURABLE_REVOCATION`, revocation times exist only in the user's row.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Mapping
+from hashlib import blake2b
+from itertools import islice
+
+from kvraft.api.limits import DAY_MS
+from kvraft.internal.v1 import row_pb2
+from kvraft.internal.v1.cell_pb2 import RowsCommand
+from kvraft.machine import features
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.rows import find_device, find_user
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+
+TOKEN_LIFETIME_MS_MAX = DAY_MS
+RETENTION_MS = TOKEN_LIFETIME_MS_MAX + 600_000
+"""The longest token lifetime plus a margin for clock skew."""
+DEVICES_MAX = 100
+"""Per record. Beyond it, the oldest device revocation is widened to the whole user."""
+SWEEP_RECORDS_MAX = 500
+"""Deleted by one command."""
+
+_U64 = struct.Struct(">Q")
+_DIGEST_BYTES = 16
+
+
+def digest(user_id: str, device_id: str = "") -> bytes:
+    """Returns the digest under which a user or device is recorded."""
+    return blake2b(f"{user_id}\0{device_id}".encode(), digest_size=_DIGEST_BYTES).digest()
+
+
+def find(state: StateReader, user_id: str) -> row_pb2.RevocationRow:
+    """Returns a user's record, which is empty if there is none."""
+    return row_pb2.RevocationRow.FromString(state.get(keys.REVOCATION + digest(user_id)) or b"")
+
+
+def cutoff(state: StateReader, user_id: str, device_id: str) -> tuple[int, int]:
+    """Returns the issue time (ms) up to which tokens are revoked, and the revision of the user's record."""
+    stored = find(state, user_id)
+    times_ms = [stored.user_time_ms]
+    if stored.devices:
+        wanted = digest(user_id, device_id)
+        times_ms += (each.time_ms for each in stored.devices if each.digest == wanted)
+    if (found := find_user(state, user_id)) is not None:
+        times_ms.append(found[0].revoke_time_ms)
+        if (device := find_device(found[0], device_id)) is not None and device.HasField("revoke_time"):
+            times_ms.append(device.revoke_time.ToMilliseconds())
+    return max(times_ms), stored.revision
+
+
+def restore_time_ms(state: StateReader) -> int:
+    """Returns the time of the last restore, which invalidates all earlier tokens; 0 if there was none."""
+    return int.from_bytes(state.get(keys.RESTORE_TIME) or b"")
+
+
+def changed_since(state: StateReader, clock_ms: int) -> Iterator[bytes]:
+    """Yields the digests of the users whose record was written at or after `clock_ms`."""
+    for row_key, _ in state.scan(_index_key(clock_ms), prefix_end(keys.REVOCATION_INDEX)):
+        yield row_key[-_DIGEST_BYTES:]
+
+
+def has_issuers(state: StateReader) -> bool:
+    """Returns whether the cluster trusts any JWT issuer."""
+    return next(state.scan(*keys.ISSUERS), None) is not None
+
+
+def reissue_time_ms(revoke_ms: int) -> int:
+    """Returns the time from which a new token is valid even if its `iat` is truncated to whole seconds."""
+    return (revoke_ms // 1_000 + 1) * 1_000
+
+
+def record(space: UserSpace, user_id: str, times_ms: Mapping[str, int]) -> None:
+    """Records revocation times by device ID; the empty ID stands for the whole user.
+
+    Does nothing in a cluster where auth was never configured."""
+    if space.level < features.DURABLE_REVOCATION or space.get(keys.AUTH) is None:
+        return
+    oldest_ms = max(0, space.clock_ms - RETENTION_MS)
+    if max(times_ms.values()) <= oldest_ms:
+        return
+    given = row_pb2.RevocationRow(revision=space.revision, user_time_ms=times_ms.get("", 0))
+    for device_id, time_ms in times_ms.items():
+        if device_id:
+            given.devices.add(digest=digest(user_id, device_id), time_ms=time_ms)
+    stored = _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
+    rows = RowsCommand(rows=[{"key": digest(user_id), "value": stored}])
+    effects.send(space, user_id, [effects.HOME], Effect(space, "revocations", rows))
+
+
+@effects.handler("revocations")
+def _receive(space: UserSpace, _: object, effect: Effect) -> None:
+    for row in effect.body.rows if effect.is_delayed else ():  # otherwise this cell has just stored them
+        merge(space, row.key, row_pb2.RevocationRow.FromString(row.value))
+
+
+def merge(space: UserSpace, user: bytes, given: row_pb2.RevocationRow) -> None:
+    """Merges another cell's record of the user with this digest."""
+    old = row_pb2.RevocationRow.FromString(space.get(keys.REVOCATION + user) or b"")
+    new = _merged(space, old, given)
+    is_current = (
+        max(new.user_time_ms, *(each.time_ms for each in new.devices), 0) > space.clock_ms - RETENTION_MS
+    )
+    if is_current and (new.revision, new.user_time_ms, new.devices) != (
+        old.revision,
+        old.user_time_ms,
+        old.devices,
+    ):
+        space.advance_to(new.revision)
+        _store(space, user, new)
+
+
+def _merged(
+    space: UserSpace, old: row_pb2.RevocationRow, given: row_pb2.RevocationRow
+) -> row_pb2.RevocationRow:
+    oldest_ms, user_ms = max(0, space.clock_ms - RETENTION_MS), max(old.user_time_ms, given.user_time_ms)
+    merged: dict[bytes, int] = {}
+    for each in (*old.devices, *given.devices):
+        merged[each.digest] = max(each.time_ms, merged.get(each.digest, 0))
+    devices = sorted((time_ms, name) for name, time_ms in merged.items() if time_ms > max(user_ms, oldest_ms))
+    if len(devices) > DEVICES_MAX:
+        user_ms = devices[-DEVICES_MAX - 1][0]
+    revision = max(old.revision, given.revision)
+    new = row_pb2.RevocationRow(revision=revision, write_time_ms=space.clock_ms, user_time_ms=user_ms)
+    for time_ms, name in devices[-DEVICES_MAX:]:
+        new.devices.add(digest=name, time_ms=time_ms)
+    space.looked_at += len(devices)
+    return new
+
+
+def _store(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
+    space.touched.cells = space.shards is not None
+    previous, row = space.get(keys.REVOCATION + user), new.SerializeToString(deterministic=True)
+    if previous is not None:
+        space.delete(_index_key(row_pb2.RevocationRow.FromString(previous).write_time_ms, user), keys.NO_ROW)
+    space.put(_index_key(space.clock_ms, user), keys.NO_ROW, None)
+    space.put(keys.REVOCATION + user, row, previous)
+    return row
+
+
+def after_restore(space: UserSpace) -> None:
+    """Revokes every token issued so far: restored state may lack the latest revocations."""
+    space.put(keys.RESTORE_TIME, _U64.pack(space.clock_ms), space.get(keys.RESTORE_TIME))
+
+
+def has_expired(state: StateReader, clock_ms: int) -> bool:
+    """Returns whether `sweep` has anything to delete."""
+    return next(_expired(state, clock_ms), None) is not None
+
+
+def sweep(space: UserSpace) -> None:
+    """Deletes a bounded number of records whose tokens have all expired."""
+    for index_key, row in list(islice(_expired(space.state, space.clock_ms), SWEEP_RECORDS_MAX)):
+        space.delete(index_key, row)
+        row_key = keys.REVOCATION + index_key[-_DIGEST_BYTES:]
+        if (stored := space.get(row_key)) is not None:
+            space.delete(row_key, stored)
+
+
+def _expired(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
+    return state.scan(keys.REVOCATION_INDEX, _index_key(max(0, clock_ms - RETENTION_MS)))
+
+
+def _index_key(time_ms: int, user: bytes = b"") -> bytes:
+    return keys.REVOCATION_INDEX + _U64.pack(time_ms) + user

@@ -1,0 +1,63 @@
+"""Groups as rows: a `Group`, and behind it a `GroupMember` for each member, with role and revision.
+
+A membership is in two places: the second one lies under the user, finds the group and has the same revision.
+A group always has an owner, and none without members exists.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Set
+
+from kvraft.machine.users.core import keys
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import group_pb2
+
+FIELDS = ("title", "data")
+"""What an update without a mask sets."""
+OPTIONS = ("membership_events", "history_retention")
+"""What an update sets only if its mask names it."""
+
+MEMBER, ADMIN, OWNER = (
+    group_pb2.GROUP_ROLE_MEMBER,
+    group_pb2.GROUP_ROLE_ADMIN,
+    group_pb2.GROUP_ROLE_OWNER,
+)
+"""Each may do what those before it may."""
+
+
+def find(state: StateReader, group_id: str) -> group_pb2.Group | None:
+    """Returns a group, if it exists."""
+    row = state.get(keys.group_key(group_id))
+    return None if row is None else group_pb2.Group.FromString(row)
+
+
+def member(state: StateReader, group_id: str, user_id: str) -> group_pb2.GroupMember | None:
+    """Returns a member of a group, if the user is one."""
+    row = state.get(keys.member_key(group_id, user_id))
+    return None if row is None else group_pb2.GroupMember.FromString(row)
+
+
+def members(state: StateReader, group_id: str, after: str = "") -> Iterator[group_pb2.GroupMember]:
+    """Yields the members of a group by id, from the first id after `after` on."""
+    for _, row in state.scan(*keys.member_range(group_id, after)):
+        yield group_pb2.GroupMember.FromString(row)
+
+
+def member_ids(state: StateReader, group_id: str) -> list[str]:
+    """Returns the ids of all members of a group, in order; none: there is no such group."""
+    start, end = keys.member_range(group_id)
+    return [keys.last_part(row_key, start) for row_key, _ in state.scan(start, end)]
+
+
+def has_owner(state: StateReader, group_id: str, without: Set[str] = frozenset()) -> bool:
+    """Returns whether a group has an owner besides these users."""
+    return any(each.role == OWNER and each.user_id not in without for each in members(state, group_id))
+
+
+def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[str]:
+    """Yields the ids of the groups of a user, in order, from the first id after `after` on."""
+    start, end = prefix, _ = keys.of_user_range(user_id, b"g")
+    if after:
+        start = keys.user_group_key(user_id, after) + b"\x00"
+    for row_key, _ in state.scan(start, end):
+        yield keys.last_part(row_key, prefix)

@@ -1,0 +1,169 @@
+"""The cross-shard outbox: effects that wait for another shard.
+
+There is one channel for each ordered pair of shards. Both ends lie in the shards' own rows, so a move needs
+no renegotiation. F is the first slot of the source shard.
+
+    04 <F> 05 <to 2>            a `Channel`
+    04 <F> 05 <to 2> <seq>      an `Effect`
+    04 <F> 05 ffff <id>         a message that several effects share; behind it, r: how many do
+
+An effect on a shard of the same cell is applied at once, as in an unsharded cluster, unless its channel holds
+entries: it must not overtake them.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from kvraft.api.limits import OUTBOX_BYTES_MAX, OUTBOX_ENTRIES_MAX
+from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
+from kvraft.machine import shards
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+
+KIND = b"\x05"
+ENTRIES_MAX, BYTES_MAX = OUTBOX_ENTRIES_MAX, OUTBOX_BYTES_MAX
+_BODIES = 0xFFFF
+_CHANNEL_KEY_BYTES = 6
+_CHANNEL = struct.Struct(">QQQ")
+_CONFIRMED_AT_ONCE_MAX = 2_000
+
+
+class Channel(NamedTuple):
+    """The entries after `confirmed` through `last` are stored."""
+
+    last: int = 0
+    confirmed: int = 0
+    size_bytes: int = 0
+
+
+def _key(source: int, destination: int) -> bytes:
+    return shards.OWNERS + shards.first_slot(source) + KIND + destination.to_bytes(2)
+
+
+def _index_key(source: int, destination: int) -> bytes:
+    return shards.CHANNELS + destination.to_bytes(2) + source.to_bytes(2)
+
+
+def index_key_of(row_key: bytes, row: bytes) -> bytes | None:
+    """Returns the index row that a row of this kind needs, if any."""
+    if len(row_key) != _CHANNEL_KEY_BYTES:
+        return None
+    channel, source = Channel(*_CHANNEL.unpack(row)), shards.of_row(row_key) or 0
+    return _index_key(source, int.from_bytes(row_key[-2:])) if channel.last > channel.confirmed else None
+
+
+def find(state: StateReader, source: int, destination: int) -> Channel:
+    """Returns the state of a channel."""
+    row = state.get(_key(source, destination))
+    return Channel() if row is None else Channel(*_CHANNEL.unpack(row))
+
+
+def is_direct(space: UserSpace, source: int, destination: int) -> bool:
+    """Returns whether an effect between two shards is applied at once."""
+    assert space.shards is not None
+    if source == destination:
+        return True
+    return space.shards[destination] in shards.SERVED and space.get(_index_key(source, destination)) is None
+
+
+def is_full(state: StateReader, source: int, destination: int) -> bool:
+    """Returns whether a channel is at its limit."""
+    last, confirmed, size_bytes = find(state, source, destination)
+    return last - confirmed >= ENTRIES_MAX or size_bytes >= BYTES_MAX
+
+
+def post(space: UserSpace, source: int, remote: Mapping[int, Sequence[str | int]], effect: Effect) -> None:
+    """Appends an effect to the channel of each shard, for its owners there. It modifies `effect`."""
+    space.touched.cells = True
+    message_bytes = len(effect.message)
+    if len(remote) > 1 and message_bytes:
+        effect.body_id = _add_body(space, source, effect.message, len(remote))
+        effect.message = b""
+    for destination, owner_ids in remote.items():
+        effect.owner_ids[:] = [each for each in owner_ids if isinstance(each, str)]
+        row, key = effect.SerializeToString(deterministic=True), _key(source, destination)
+        last, confirmed, size_bytes = find(space.state, source, destination)
+        space.put(key + (last + 1).to_bytes(8), row, None)
+        size_bytes += len(row) + (message_bytes if effect.body_id else 0)
+        space.put(key, _CHANNEL.pack(last + 1, confirmed, size_bytes), space.get(key))
+        if last == confirmed:
+            space.put(_index_key(source, destination), b"", None)
+
+
+def _body_key(source: int, body_id: int) -> bytes:
+    return _key(source, _BODIES) + body_id.to_bytes(8)
+
+
+def _add_body(space: UserSpace, source: int, message: bytes, references: int) -> int:
+    bodies = _key(source, _BODIES)
+    last = next(space.state.scan(bodies, prefix_end(bodies), reverse=True), None)
+    body_id = 1 if last is None else int.from_bytes(last[0][len(bodies) :][:8]) + 1
+    space.put(_body_key(source, body_id), message, None)
+    space.put(_body_key(source, body_id) + b"r", references.to_bytes(4), None)
+    return body_id
+
+
+def _release_body(space: UserSpace, key: bytes) -> int:
+    """Returns the size of the body."""
+    body, count = space.get(key), space.get(key + b"r")
+    assert body is not None, f"outbox body {key.hex()} is missing"
+    assert count is not None, f"outbox body {key.hex()} has no reference count"
+    if (references := int.from_bytes(count)) > 1:
+        space.put(key + b"r", (references - 1).to_bytes(4), count)
+    else:
+        space.delete(key, body)
+        space.delete(key + b"r", count)
+    return len(body)
+
+
+def confirm(space: UserSpace, source: int, destination: int, through: int) -> int:
+    """Deletes entries that the destination has applied. Returns when the first was posted, or 0."""
+    key = _key(source, destination)
+    last, confirmed, size_bytes = find(space.state, source, destination)
+    through = min(through, last, confirmed + _CONFIRMED_AT_ONCE_MAX)
+    if through <= confirmed:
+        return 0
+    posted_ms = 0
+    for seq in range(confirmed + 1, through + 1):
+        row = space.get(key + seq.to_bytes(8))
+        assert row is not None, f"entry {seq} of channel {source} to {destination} is missing"
+        space.delete(key + seq.to_bytes(8), row)
+        size_bytes -= len(row)
+        effect = Effect.FromString(row)
+        posted_ms = posted_ms or effect.clock_ms
+        if effect.body_id:
+            size_bytes -= _release_body(space, _body_key(source, effect.body_id))
+    space.put(key, _CHANNEL.pack(last, through, size_bytes), space.get(key))
+    if through == last:
+        space.delete(_index_key(source, destination), b"")
+    return posted_ms
+
+
+def waiting(state: StateReader, destinations: range = range(shards.HOME + 1)) -> Iterator[tuple[int, int]]:
+    """Yields the source and destination of each served channel that holds entries."""
+    start, end = (shards.CHANNELS + each.to_bytes(2) for each in (destinations.start, destinations.stop))
+    for row_key, _ in shards.served(state).scan(start, end):
+        yield int.from_bytes(row_key[-2:]), int.from_bytes(row_key[-4:-2])
+
+
+def oldest_ms(state: StateReader, channels_max: int) -> int | None:
+    """Returns when the oldest waiting entry was posted, looking at a bounded number of channels."""
+    firsts = (entry for each in islice(waiting(state), channels_max) for entry in entries(state, *each, 1))
+    return min((entry.effect.clock_ms for entry in firsts), default=None)
+
+
+def entries(state: StateReader, source: int, destination: int, count: int) -> Iterator[OutboxEntry]:
+    """Yields the first entries of a channel, with their messages."""
+    last, confirmed, _ = find(state, source, destination)
+    for seq in islice(range(confirmed + 1, last + 1), count):
+        entry = OutboxEntry(source=source, destination=destination, seq=seq)
+        entry.effect.ParseFromString(state.get(_key(source, destination) + seq.to_bytes(8)) or b"")
+        if entry.effect.body_id:
+            entry.effect.message = state.get(_body_key(source, entry.effect.body_id)) or b""
+            entry.effect.body_id = 0
+        yield entry

@@ -1,0 +1,14 @@
+"""What features may ask about sharding. In an unsharded cluster, everything is served."""
+
+from __future__ import annotations
+
+from kvraft.api.shards import shard_of
+from kvraft.machine.shards import SEQUENCE_FLOOR, SERVED, first_slot, is_moving, of_row, served
+from kvraft.machine.users.core.space import UserSpace
+
+__all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "of_row", "served", "serves"]
+
+
+def serves(space: UserSpace, owner_id: str) -> bool:
+    """Returns whether the rows of a user or group are in this cell."""
+    return space.shards is None or space.shards[shard_of(owner_id)] in SERVED

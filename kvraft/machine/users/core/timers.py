@@ -1,0 +1,89 @@
+"""An index of rows by deadline, in replicated time.
+
+    0e <due> <kind 1> <row key>
+
+The row itself records its deadline, so the index belongs to no slot and can be rebuilt. The leader proposes
+an `expire` command when the first deadline has passed (`due`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+
+from kvraft.machine import shards
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+
+_SPACE = b"\x0e"
+_KIND_AT = len(_SPACE) + 8
+ALL = (_SPACE, prefix_end(_SPACE))
+
+WORK_MAX = 6_000
+"""No further timer fires in a command once it has cost this much."""
+_TIMERS_MAX = 1_000
+
+Handler = Callable[[UserSpace, bytes], None]
+"""Receives the row key of a timer that has just been deleted, and may set a new one. It does a bounded
+amount of work."""
+
+_HANDLERS: dict[bytes, Handler] = {}
+
+
+def fires(kind: bytes) -> Callable[[Handler], Handler]:
+    """Registers the handler of a kind of timer. The kind is one byte, and is stored."""
+
+    def add(handler: Handler) -> Handler:
+        assert kind not in _HANDLERS, f"timer kind {kind!r} already has a handler"
+        _HANDLERS[kind] = handler
+        return handler
+
+    return add
+
+
+def key(due_ms: int, kind: bytes, row_key: bytes) -> bytes:
+    """Returns the key of a timer."""
+    return _SPACE + due_ms.to_bytes(8) + kind + row_key
+
+
+def parts(timer: bytes) -> tuple[int, bytes, bytes]:
+    """Returns the deadline, kind and row key in the key of a timer."""
+    return int.from_bytes(timer[1:_KIND_AT]), timer[_KIND_AT : _KIND_AT + 1], timer[_KIND_AT + 1 :]
+
+
+def put(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
+    """Sets a timer that does not exist."""
+    space.put(key(due_ms, kind, row_key), b"", None)
+
+
+def delete(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
+    """Cancels a timer that exists."""
+    space.delete(key(due_ms, kind, row_key), b"")
+
+
+def first_due_ms(state: StateReader) -> int | None:
+    """Returns the earliest deadline, if there is a timer."""
+    for timer, _ in shards.served(state).scan(*ALL):
+        return parts(timer)[0]
+    return None
+
+
+def has_due(state: StateReader, clock_ms: int) -> bool:
+    """Returns whether a deadline has passed."""
+    due_ms = first_due_ms(state)
+    return due_ms is not None and due_ms <= clock_ms
+
+
+def fire(space: UserSpace) -> Iterator[int]:
+    """Fires the timers that are due, earliest first, in steps (`registry.Steps`)."""
+    work_max = space.work + WORK_MAX
+    end = _SPACE + (space.clock_ms + 1).to_bytes(8)
+    for timer, row in list(islice(shards.served(space.state).scan(_SPACE, end), _TIMERS_MAX)):
+        if space.work >= work_max:
+            return
+        if space.get(timer) is not None:  # an earlier handler may have cancelled it
+            space.delete(timer, row)
+            _, kind, row_key = parts(timer)
+            _HANDLERS[kind](space, row_key)
+            yield 0

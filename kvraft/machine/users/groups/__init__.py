@@ -1,0 +1,1 @@
+"""The commands of groups (`group_commands`) and their effects on members (`memberships`)."""

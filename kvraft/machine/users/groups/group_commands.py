@@ -1,0 +1,210 @@
+"""The commands of groups: who comes and goes, and what members may do.
+
+What may be done is decided here and not where a request comes in, because roles change under way: the rights
+of an `actor_id` are those it has at the command's own place in the log. An empty one is the application
+itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from kvraft.api.limits import MEMBERS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import settings
+from kvraft.machine.users.core import effects, group_rows
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
+from kvraft.machine.users.core.registry import Steps, command, reading
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import memberships
+from kvraft.machine.users.groups.memberships import Change, announce
+from kvraft.machine.users.history import history_rows, retention
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import group_pb2, message_pb2
+
+# --- groups ---------------------------------------------------------------------------------------
+
+
+def _creation_reads(request: group_pb2.CreateGroupRequest) -> Callable[[StateReader], object]:
+    return reading(*memberships.invitation_keys((request.owner_id, *request.member_ids), request.owner_id))
+
+
+@command("create_group", work=MEMBERS_MAX, reads=_creation_reads)
+def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> Steps:
+    """Creates a group with its first members."""
+    group_id = request.group.group_id
+    if group_rows.find(space.state, group_id) is not None:
+        return Failed(Reason.GROUP_EXISTS)
+    group = group_pb2.Group(group_id=group_id)
+    settings.copy_fields(request.group, group, (*group_rows.FIELDS, *group_rows.OPTIONS))
+    yield memberships.work_ahead(group, 1 + len(request.member_ids))
+    joined = memberships.invite(space, group_id, (request.owner_id, *request.member_ids), request.owner_id)
+    if isinstance(joined, Failed):
+        return joined
+    _add(space, group_id, (request.owner_id,), OWNER)
+    _add(space, group_id, joined[1:], MEMBER)
+    group.member_count = len(joined)
+    group.create_time.FromMilliseconds(space.clock_ms)
+    memberships.put_group(space, group)
+    change = Change(change=message_pb2.MEMBERSHIP_CHANGE_CREATED, user_ids=joined)
+    yield from announce(space, group, request.owner_id, change)
+    return group_pb2.CreateGroupResponse(group=group)
+
+
+@command("update_group")
+def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> group_pb2.UpdateGroupResponse | Failed:
+    """Changes what a group is called or carries."""
+    group = _permitted(space, request.group.group_id, request.actor_id, ADMIN)
+    if isinstance(group, Failed):
+        return group
+    if request.etag and request.etag != group.etag:
+        return Failed(Reason.ETAG_MISMATCH)
+    settings.copy_fields(request.group, group, request.update_mask.paths or group_rows.FIELDS)
+    if "history_retention" in request.update_mask.paths:
+        retention.recheck(space, history_rows.group_log(group.group_id))
+    memberships.put_group(space, group)
+    return group_pb2.UpdateGroupResponse(group=group)
+
+
+@command("delete_group", work=MEMBERS_MAX)
+def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
+    """Deletes a group, if it exists, with everybody's membership."""
+    if group_rows.find(space.state, request.group_id) is None:
+        return group_pb2.DeleteGroupResponse(deleted=False)
+    group = _permitted(space, request.group_id, request.actor_id, OWNER)
+    if isinstance(group, Failed):
+        return group
+    if request.etag and request.etag != group.etag:
+        return Failed(Reason.ETAG_MISMATCH)
+    yield memberships.work_ahead(group)
+    members = list(group_rows.members(space.state, request.group_id))
+    _remove(space, request.group_id, members)
+    memberships.delete_group(space, request.group_id)
+    change = Change(change=message_pb2.MEMBERSHIP_CHANGE_DELETED)
+    yield from announce(space, group, request.actor_id, change, [each.user_id for each in members])
+    return group_pb2.DeleteGroupResponse(deleted=True)
+
+
+# --- members --------------------------------------------------------------------------------------
+
+
+@command(
+    "add_group_members",
+    work=MEMBERS_MAX,
+    reads=lambda request: reading(*memberships.invitation_keys(request.user_ids, request.actor_id)),
+)
+def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> Steps:
+    """Adds those who are no members yet, all of them or none."""
+    group = _permitted(space, request.group_id, request.actor_id, ADMIN)
+    if isinstance(group, Failed):
+        return group
+    new = [
+        each for each in request.user_ids if group_rows.member(space.state, request.group_id, each) is None
+    ]
+    if group.member_count + len(new) > MEMBERS_MAX:
+        return Failed(Reason.GROUP_FULL)
+    yield memberships.work_ahead(group, len(new))
+    joined = memberships.invite(space, request.group_id, new, request.actor_id)
+    if isinstance(joined, Failed):
+        return joined
+    if joined:
+        _add(space, request.group_id, joined, MEMBER)
+        group.member_count += len(joined)
+        memberships.put_group(space, group)
+        change = Change(change=message_pb2.MEMBERSHIP_CHANGE_ADDED, user_ids=joined)
+        yield from announce(space, group, request.actor_id, change)
+    return group_pb2.AddGroupMembersResponse(added=len(joined), group=group)
+
+
+@command("remove_group_members", work=MEMBERS_MAX)
+def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersRequest) -> Steps:
+    """Removes those who are members, all of them or none."""
+    group_id = request.group_id
+    leaving = [
+        found
+        for each in request.user_ids
+        if (found := group_rows.member(space.state, group_id, each)) is not None
+    ]
+    # Everybody may leave; and who is no member any more has left already.
+    leaves = list(request.user_ids) == [request.actor_id]
+    others = [each.role for each in leaving if each.user_id != request.actor_id]
+    right = ADMIN if max(others, default=MEMBER) == MEMBER else OWNER
+    group = _permitted(space, group_id, "" if leaves else request.actor_id, right)
+    if isinstance(group, Failed):
+        return group
+    if not leaving:
+        return group_pb2.RemoveGroupMembersResponse(removed=0)
+    everybody = len(leaving) == group.member_count
+    if not everybody and not group_rows.has_owner(
+        space.state, group_id, without={each.user_id for each in leaving}
+    ):
+        return Failed(Reason.LAST_OWNER)
+    yield memberships.work_ahead(group)
+    _remove(space, group_id, leaving)
+    if everybody:
+        memberships.delete_group(space, group_id)
+    else:
+        group.member_count -= len(leaving)
+        memberships.put_group(space, group)
+    departed = [each.user_id for each in leaving]
+    kind = message_pb2.MEMBERSHIP_CHANGE_LEFT if leaves else message_pb2.MEMBERSHIP_CHANGE_REMOVED
+    yield from announce(space, group, request.actor_id, Change(change=kind, user_ids=departed), departed)
+    return group_pb2.RemoveGroupMembersResponse(removed=len(leaving))
+
+
+@command("set_group_member_role")
+def set_member_role(space: UserSpace, request: group_pb2.SetGroupMemberRoleRequest) -> Steps:
+    """Gives a member another role."""
+    group_id = request.group_id
+    group = _permitted(space, group_id, request.actor_id, OWNER)
+    if isinstance(group, Failed):
+        return group
+    member = group_rows.member(space.state, group_id, request.user_id)
+    if member is None:
+        return Failed(Reason.MEMBER_NOT_FOUND, name=request.user_id)
+    role = request.role or MEMBER
+    if member.role != role:
+        if member.role == OWNER and not group_rows.has_owner(space.state, group_id, without={member.user_id}):
+            return Failed(Reason.LAST_OWNER)
+        yield memberships.work_ahead(group)
+        member.role = role
+        memberships.put_member(space, group_id, member)
+        memberships.put_group(space, group)
+        change = Change(
+            change=message_pb2.MEMBERSHIP_CHANGE_ROLE_CHANGED,
+            user_ids=[member.user_id],
+            role=group_pb2.GroupRole.Name(role),
+        )
+        yield from announce(space, group, request.actor_id, change)
+    return group_pb2.SetGroupMemberRoleResponse()
+
+
+def _add(space: UserSpace, group_id: str, user_ids: Iterable[str], role: group_pb2.GroupRole) -> None:
+    for user_id in user_ids:
+        member = group_pb2.GroupMember(user_id=user_id, role=role, join_revision=space.revision)
+        memberships.put_member(space, group_id, member)
+
+
+def _remove(space: UserSpace, group_id: str, leaving: Iterable[group_pb2.GroupMember]) -> None:
+    user_ids = [member.user_id for member in leaving]
+    for user_id in user_ids:
+        memberships.delete_member(space, group_id, user_id)
+    effects.send(space, group_id, user_ids, Effect(space, "left", group_id))
+
+
+def _permitted(
+    space: UserSpace, group_id: str, actor_id: str, right: group_pb2.GroupRole
+) -> group_pb2.Group | Failed:
+    """Returns the group, in which an actor may do what is the right of a role."""
+    group = group_rows.find(space.state, group_id)
+    if group is None:
+        return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
+    if actor_id:
+        actor = group_rows.member(space.state, group_id, actor_id)
+        if actor is None:
+            return Failed(Reason.NOT_MEMBER, name=actor_id)
+        if actor.role < right:
+            return Failed(Reason.NOT_ADMIN, name=actor_id)
+    return group

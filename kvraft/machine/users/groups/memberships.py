@@ -1,0 +1,156 @@
+"""Changes to the members of a group: the group's rows, each user's list of groups, and membership events."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from kvraft.api.limits import DEVICES_MAX, GROUPS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import cell_pb2
+from kvraft.machine import features, work
+from kvraft.machine.plain import outgoing
+from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.rows import find_user, put_user
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history, history_rows, retention
+from kvraft.v1 import group_pb2, message_pb2
+
+Change = message_pb2.MessageEvent.Membership
+
+
+def put_group(space: UserSpace, group: group_pb2.Group) -> None:
+    """Writes a group as this revision leaves it."""
+    row_key = keys.group_key(group.group_id)
+    group.mod_revision = space.revision
+    group.etag = str(space.revision)
+    space.put(row_key, group.SerializeToString(deterministic=True), space.get(row_key))
+
+
+def delete_group(space: UserSpace, group_id: str) -> None:
+    """Deletes a group without members. Its history is hidden at once, and deleted by its timer."""
+    _delete(space, keys.group_key(group_id))
+    retention.recheck(space, history_rows.group_log(group_id), clear=True)
+
+
+def put_member(space: UserSpace, group_id: str, changed: group_pb2.GroupMember) -> None:
+    """Writes a member, new or not."""
+    row_key = keys.member_key(group_id, changed.user_id)
+    space.put(row_key, changed.SerializeToString(deterministic=True), space.get(row_key))
+
+
+def delete_member(space: UserSpace, group_id: str, user_id: str) -> None:
+    """Deletes a member, who is there."""
+    _delete(space, keys.member_key(group_id, user_id))
+    marker = history_rows.group_log(group_id).marker(user_id)
+    if space.get(marker) is not None:
+        _delete(space, marker)
+
+
+def _delete(space: UserSpace, row_key: bytes) -> None:
+    row = space.get(row_key)
+    assert row is not None, f"row {row_key.hex()} is not there"
+    space.delete(row_key, row)
+
+
+def invitation_keys(user_ids: Iterable[str], actor_id: str) -> list[bytes]:
+    """Returns the foreign rows that `invite` reads."""
+    return [key for each in user_ids for key in (keys.user_key(each), keys.blocked_key(each, actor_id))]
+
+
+def invite(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: str) -> list[str] | Failed:
+    """Adds a group to the lists of all these users or, if one does not exist or is in too many, of none.
+
+    Returns those who joined. Users who block `actor_id` are left out after the same checks as the others, so
+    that no error depends on a block."""
+    checks_blocks = bool(actor_id) and space.level >= features.BLOCKED_INVITATIONS
+    joined = []
+    for user_id in user_ids:
+        found = find_user(space.foreign, user_id)
+        if found is None:
+            return Failed(Reason.USER_NOT_FOUND, name=user_id)
+        if found[0].groups >= GROUPS_MAX:
+            return Failed(Reason.TOO_MANY_GROUPS, name=user_id)
+        if not checks_blocks or blocks.scope(space.foreign, user_id, found[0].blocked, actor_id) is None:
+            joined.append(user_id)
+    effects.send(space, group_id, joined, Effect(space, "joined", group_id))
+    return joined
+
+
+@effects.handler("joined")
+def _joined(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+    for user_id in user_ids:
+        found, row_key = find_user(space.state, user_id), keys.user_group_key(user_id, effect.body)
+        if found is None:
+            yield from end_for_erased(space, user_id, effect.body, effect.revision)
+            continue
+        user, previous = found
+        listed = space.get(row_key)
+        user.groups += listed is None
+        put_user(space, user_id, user, previous)
+        space.put(row_key, effect.revision.to_bytes(8), listed)
+
+
+@effects.handler("left")
+def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    for user_id in user_ids:
+        found, row_key = find_user(space.state, user_id), keys.user_group_key(user_id, effect.body)
+        if found is not None and (listed := space.get(row_key)) is not None:
+            user, previous = found
+            user.groups -= 1
+            put_user(space, user_id, user, previous)
+            space.delete(row_key, listed)
+
+
+def end_for_erased(space: UserSpace, user_id: str, group_id: str, join_revision: int) -> Iterable[int]:
+    """Ends the membership of a user who is erased, in steps."""
+    member = cell_pb2.Effect.Erased(user_id=user_id, join_revision=join_revision)
+    return effects.Route(space, user_id, [group_id]).send(Effect(space, "erased", member))
+
+
+@effects.handler("erased")
+def _erased(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+    """If no owner is left, the admin who joined first becomes one, or else the member who did."""
+    group_id, user_id = group_ids[0], effect.body.user_id
+    group, gone = group_rows.find(space.state, group_id), group_rows.member(space.state, group_id, user_id)
+    if group is None or gone is None or gone.join_revision != effect.body.join_revision:
+        return
+    delete_member(space, group_id, user_id)
+    group.member_count -= 1
+    if not group.member_count:
+        delete_group(space, group_id)
+        return
+    change = Change(change=message_pb2.MEMBERSHIP_CHANGE_LEFT, user_ids=[user_id])
+    if gone.role == group_rows.OWNER:
+        space.looked_at += group.member_count
+        if not group_rows.has_owner(space.state, group_id):
+            members = group_rows.members(space.state, group_id)
+            successor = min(members, key=lambda each: (-each.role, each.join_revision, each.user_id))
+            successor.role, change.new_owner_id = group_rows.OWNER, successor.user_id
+            put_member(space, group_id, successor)
+    put_group(space, group)
+    yield from announce(space, group, "", change)
+
+
+def work_ahead(group: group_pb2.Group, joining: int = 0) -> int:
+    """Returns the work that a command announces before it changes the members (`registry.Steps`)."""
+    queues = (group.member_count + joining) * DEVICES_MAX
+    return work.ahead_for_queues(queues) if group.membership_events else 0
+
+
+def announce(
+    space: UserSpace, group: group_pb2.Group, actor_id: str, change: Change, departed: Sequence[str] = ()
+) -> Iterator[int]:
+    """Reports a change to the members and to those who `departed` with it, if the group enables events.
+
+    Blocks do not apply: every member needs the member list."""
+    if not group.membership_events:
+        return
+    event = fanout.new_event(space, actor_id, "", "", group.group_id)
+    event.event.membership.CopyFrom(change)
+    effect = Effect(space, "enqueue", fanout.Order(), outgoing(event))
+    if members := group_rows.member_ids(space.state, group.group_id):  # otherwise its history is deleted
+        history.add_to_group(space, effect)
+    yield from effects.Route(space, group.group_id, [*members, *departed]).send(effect)

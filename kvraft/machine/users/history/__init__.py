@@ -1,0 +1,6 @@
+"""Conversation history.
+
+history_rows, history      the row layout, and appending
+conversations, retention   reading as one user; deletion by age and count
+history_check              invariant checks
+"""

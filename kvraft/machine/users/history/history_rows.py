@@ -1,0 +1,208 @@
+"""The rows of conversation history. A disk format: every node must write the same bytes.
+
+A *log* holds the entries of a conversation by revision, and numbers them densely for counting. A *view*
+records which entries one user can see and has read. Each side of a direct conversation has its own log, and
+one `Thread` row is both its log and its view. A group has one log, and each member a view of it.
+
+    04 <S> 01 <user> 00 a <revision> <name>     the user's conversations by their last entry
+    04 <S> 01 <user> 00 t <name>                a `Thread`; the name is u <peer> or g <group>
+    04 <S> 01 <user> 00 h <name> 00             its rows, followed by
+                                    e <revision>    an entry of the log
+                                    r <user>        another participant's read marker
+                                    s <revision>    an earlier `Span` of a view, by its last entry
+                                    x <number>      an entry that never counts as unread
+    04 <S> 07 <group> 00 t, h 00                the same for the log of a group, with an empty name
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import keys
+
+TIMER = b"h"
+DIRECT, GROUP = b"u", b"g"
+ACTIVITY, THREAD, ROWS = b"a", b"t", b"h"
+ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
+
+MESSAGE, EVENT, DELETED = range(3)
+"""Kinds of entries."""
+
+# Little-endian, with the fields that are usually 0 last: trailing zeros are omitted.
+_THREAD = struct.Struct("<11Q")
+_THREAD_BYTES = _THREAD.size
+_ENTRY = struct.Struct("<QQB")
+_SPAN = struct.Struct("<4Q")
+_U64 = struct.Struct(">Q")
+
+
+@dataclass
+class Thread:
+    """The state of a log, a view or both."""
+
+    last_number: int = 0
+    last_revision: int = 0
+    due_ms: int = 0
+    """The deadline of its timer."""
+    trimmed_revision: int = 0
+    """Log: the entries up to this revision are deleted."""
+    seen_number: int = 0
+    """View: the entries up to this number are not unread."""
+    read_revision: int = 0
+    """View: the read marker."""
+    floor_number: int = 0
+    """Log: the entries up to this number are no longer visible."""
+    cleared_revision: int = 0
+    """Log: the entries up to this revision belong to a deleted group, and are being deleted."""
+    after_number: int = 0
+    after_revision: int = 0
+    """View: the start of its current span."""
+    active_revision: int = 0
+    """View: its position in the conversation list, if its last entry came from another shard."""
+
+    def listed_revision(self) -> int:
+        """Returns the position of a view in the conversation list."""
+        return self.active_revision or self.last_revision
+
+    def floor_revision(self) -> int:
+        """Returns the revision up to which the entries of a log are no longer visible."""
+        return max(self.trimmed_revision, self.cleared_revision)
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        return _THREAD.pack(
+            self.last_number,
+            self.last_revision,
+            self.due_ms,
+            self.trimmed_revision,
+            self.seen_number,
+            self.read_revision,
+            self.floor_number,
+            self.cleared_revision,
+            self.after_number,
+            self.after_revision,
+            self.active_revision,
+        ).rstrip(b"\0")
+
+
+def decode_thread(row: bytes) -> Thread:
+    """Decodes a row. Raises struct.error."""
+    padded = row.ljust(_THREAD_BYTES, b"\0")
+    last, revision, due, trimmed, seen, read, floor, cleared, after, start, active = _THREAD.unpack(padded)
+    return Thread(last, revision, due, trimmed, seen, read, floor, cleared, after, start, active)
+
+
+class Span(NamedTuple):
+    """Consecutive entries that a user can see: those after the first position, through the second."""
+
+    after_number: int
+    after_revision: int
+    last_number: int
+    last_revision: int
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        return _SPAN.pack(*self)
+
+
+def decode_span(row: bytes) -> Span:
+    """Decodes a row. Raises struct.error."""
+    return Span(*_SPAN.unpack(row))
+
+
+def current_span(view: Thread) -> Span:
+    """Returns the newest span of a view."""
+    return Span(view.after_number, view.after_revision, view.last_number, view.last_revision)
+
+
+class Entry(NamedTuple):
+    """An entry of a log."""
+
+    revision: int
+    number: int
+    accept_ms: int
+    kind: int
+    message: bytes
+    """An encoded `Message`."""
+
+
+def encode_entry(number: int, accept_ms: int, kind: int, message: bytes) -> bytes:
+    """Returns the row of an entry."""
+    return _ENTRY.pack(number, accept_ms, kind) + message
+
+
+def decode_entry(row_key: bytes, row: bytes) -> Entry:
+    """Decodes a row. Raises struct.error."""
+    number, accept_ms, kind = _ENTRY.unpack_from(row)
+    return Entry(keys.seq_of_row(row_key), number, accept_ms, kind, row[_ENTRY.size :])
+
+
+@dataclass
+class Place:
+    """The keys of a thread."""
+
+    owner: bytes
+    name: bytes
+
+    def thread(self) -> bytes:
+        """Returns the key of the `Thread` row."""
+        return self.owner + THREAD + self.name
+
+    def activity(self, revision: int) -> bytes:
+        """Returns the key of a view in its user's conversation list."""
+        return self.owner + ACTIVITY + _U64.pack(revision) + self.name
+
+    def prefix(self, tag: bytes) -> bytes:
+        """Returns the prefix of one kind of rows, or of all if `tag` is empty."""
+        return b"".join((self.owner, ROWS, self.name, b"\0", tag))
+
+    def key(self, tag: bytes, position: int) -> bytes:
+        """Returns the key of a row by revision or number."""
+        return self.prefix(tag) + _U64.pack(position)
+
+    def between(self, tag: bytes, after: int, through: int) -> tuple[bytes, bytes]:
+        """Returns the range of the rows with `after` < position <= `through`."""
+        return self.key(tag, after) + b"\0", self.key(tag, max(after, through)) + b"\0"
+
+    def all(self, tag: bytes) -> tuple[bytes, bytes]:
+        """Returns the range of `prefix(tag)`."""
+        prefix = self.prefix(tag)
+        return prefix, prefix_end(prefix)
+
+    def marker(self, user_id: str) -> bytes:
+        """Returns the key of a participant's read marker."""
+        return self.prefix(MARKER) + user_id.encode()
+
+    def log(self) -> Place:
+        """Returns the log that this thread shows."""
+        return group_log(self.name[1:].decode()) if self.name.startswith(GROUP) else self
+
+
+def direct(user_id: str, peer_id: str) -> Place:
+    """Returns a user's side of a direct conversation."""
+    return Place(keys.user_key(user_id), DIRECT + peer_id.encode())
+
+
+def group_view(user_id: str, group_id: str) -> Place:
+    """Returns a member's view of a group."""
+    return Place(keys.user_key(user_id), GROUP + group_id.encode())
+
+
+def group_log(group_id: str) -> Place:
+    """Returns the log of a group. It has its own kind of row, because it briefly outlives the group."""
+    group = keys.group_key(group_id)
+    return Place(group[:3] + bytes((keys.RowKind.GROUP_HISTORY,)) + group[4:], b"")
+
+
+def view_of(user_id: str, peer_id: str, group_id: str) -> Place:
+    """Returns a user's view of a group or, if `group_id` is empty, of a direct conversation."""
+    return group_view(user_id, group_id) if group_id else direct(user_id, peer_id)
+
+
+def place_of(thread_key: bytes) -> Place:
+    """Returns the thread with this key."""
+    owner = keys.owner_prefix(thread_key)
+    return Place(owner, thread_key[len(owner) + len(THREAD) :])

@@ -1,0 +1,181 @@
+"""Deletion of history by age and count.
+
+An append deletes the oldest entry if the log is too long. Everything else is done in bounded steps by the
+thread's timer, which may fire early but never late. A thread is deleted with its last entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from itertools import islice
+
+from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine import work
+from kvraft.machine.users.core import effects, keys, placement, timers
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history.history_rows import (
+    ENTRY,
+    GROUP,
+    MESSAGE,
+    SILENT,
+    SPAN,
+    TIMER,
+    Place,
+    Thread,
+)
+from kvraft.machine.users.queues import queues
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import common_pb2, group_pb2
+
+VIEW_CHECK_MS = 7 * DAY_MS
+"""How often a member's view is checked for whether the group's log still has any of its entries."""
+_ROWS_AT_ONCE = 200
+
+Limits = tuple[int, int]
+"""Maximum age in milliseconds, and maximum number of entries."""
+
+
+@lru_cache(maxsize=8192)  # every send with history reads two user rows, which rarely change
+def of_user(user_row: bytes) -> Limits:
+    """Returns the limits in a user's row."""
+    return _limits(row_pb2.UserRow.FromString(user_row).settings.history_retention)
+
+
+def of_group(state: StateReader, group_id: str) -> Limits:
+    """Returns the limits of a group, or the defaults if it has been deleted."""
+    return _limits(group_pb2.Group.FromString(state.get(keys.group_key(group_id)) or b"").history_retention)
+
+
+def _limits(retention: common_pb2.Retention) -> Limits:
+    return (
+        retention.max_age.ToMilliseconds() or HISTORY_AGE_MS_DEFAULT,
+        retention.max_messages or HISTORY_MESSAGES_DEFAULT,
+    )
+
+
+def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_max: int) -> int:
+    """Deletes up to `entries_max` entries that exceed the limits. Returns when the next one does, or 0 if the
+    log is empty."""
+    age_ms, count = limits
+    bounds = place.between(ENTRY, log.trimmed_revision, log.last_revision)
+    doomed: list[tuple[history_rows.Entry, bytes, bytes]] = []
+    due_ms = 0
+    for row_key, row in space.state.scan(*bounds):
+        entry = history_rows.decode_entry(row_key, row)
+        is_surplus = entry.revision <= log.cleared_revision or entry.number <= log.last_number - count
+        expire_ms = space.clock_ms if is_surplus else entry.accept_ms + age_ms
+        if expire_ms > space.clock_ms or len(doomed) == entries_max:
+            due_ms = max(expire_ms, space.clock_ms)
+            break
+        doomed.append((entry, row_key, row))
+    for entry, row_key, row in doomed:
+        space.looked_at += work.of_row(row)
+        space.delete(row_key, row)
+        if entry.kind != MESSAGE:
+            space.delete(place.key(SILENT, entry.number), keys.NO_ROW)
+        log.trimmed_revision, log.floor_number = entry.revision, max(log.floor_number, entry.number)
+    return due_ms
+
+
+def recheck(space: UserSpace, place: Place, *, clear: bool = False) -> None:
+    """Makes the timer of a log fire at once, if the log exists. `clear` also hides all its entries."""
+    previous = space.get(place.thread())
+    if previous is None:
+        return
+    log = history_rows.decode_thread(previous)
+    if clear:
+        log.cleared_revision, log.floor_number = log.last_revision, log.last_number
+    timers.delete(space, log.due_ms, TIMER, place.thread())
+    _store(space, place, log, space.clock_ms, previous)
+
+
+def cancel_timers(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Cancels the timers of a user who is being erased, in steps."""
+    for row_key, row in queues.rows_in_steps(space.state, *keys.of_user_range(user_id, history_rows.THREAD)):
+        timers.delete(space, history_rows.decode_thread(row).due_ms, TIMER, row_key)
+        yield 0
+
+
+@timers.fires(TIMER)
+def _expire(space: UserSpace, row_key: bytes) -> None:
+    place, previous = history_rows.place_of(row_key), space.get(row_key)
+    assert previous is not None, f"thread {row_key.hex()} has a timer and no row"
+    thread = history_rows.decode_thread(previous)
+    if place.name.startswith(GROUP):
+        due_ms = _check_view(space, place, thread)
+    else:
+        due_ms = trim(space, place, thread, _limits_of(space, place), _ROWS_AT_ONCE)
+    _store_or_delete(space, place, thread, due_ms, previous)
+
+
+def _store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
+    if due_ms:
+        _store(space, place, thread, due_ms, previous)
+        return
+    if place.name:
+        space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
+    for marker_key, marker in list(space.state.scan(*place.all(history_rows.MARKER))):
+        space.delete(marker_key, marker)
+    space.delete(place.thread(), previous)
+
+
+def _limits_of(space: UserSpace, place: Place) -> Limits:
+    if place.name:
+        return of_user(space.get(place.owner) or b"")
+    return of_group(space.state, keys.owner_of_row(place.owner))
+
+
+def _check_view(space: UserSpace, place: Place, view: Thread) -> int:
+    """Like `_trim_view`. If the group is in another cell, it is asked for its floor instead."""
+    log = place.log()
+    user_id, group_id = keys.owner_of_row(place.owner), keys.owner_of_row(log.owner)
+    if placement.serves(space, group_id):
+        return _trim_view(space, place, view, _floor(space, log, view.last_revision))
+    effects.send(space, user_id, [group_id], Effect(space, "log_floor_request", user_id))
+    return space.clock_ms + VIEW_CHECK_MS
+
+
+def _floor(space: UserSpace, log: Place, if_deleted: int) -> int:
+    row = space.get(log.thread())
+    return if_deleted if row is None else history_rows.decode_thread(row).floor_revision()
+
+
+@effects.handler("log_floor_request")
+def _report_floor(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> None:
+    """The response follows every earlier entry in the same channel."""
+    (group_id,) = group_ids
+    floor = {
+        "group_id": group_id,
+        "revision": _floor(space, history_rows.group_log(group_id), space.revision),
+    }
+    effects.send(space, group_id, [effect.body], Effect(space, "log_floor", floor))
+
+
+@effects.handler("log_floor", always_posted=True)
+def _receive_floor(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    place = history_rows.group_view(user_ids[0], effect.body.group_id)
+    if (previous := space.get(place.thread())) is not None:
+        view = history_rows.decode_thread(previous)
+        timers.delete(space, view.due_ms, TIMER, place.thread())
+        due_ms = _trim_view(space, place, view, effect.body.revision)
+        _store_or_delete(space, place, view, due_ms, previous)
+
+
+def _trim_view(space: UserSpace, place: Place, view: Thread, floor: int) -> int:
+    """Deletes the spans whose entries are gone. Returns when to check again, or 0 if no span is left."""
+    spans = list(islice(space.state.scan(*place.between(SPAN, 0, floor)), _ROWS_AT_ONCE))
+    for row_key, row in spans:
+        space.delete(row_key, row)
+    if len(spans) == _ROWS_AT_ONCE:
+        return space.clock_ms
+    return 0 if view.last_revision <= floor else space.clock_ms + VIEW_CHECK_MS
+
+
+def _store(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
+    thread.due_ms = due_ms
+    timers.put(space, due_ms, TIMER, place.thread())
+    space.put(place.thread(), thread.encode(), previous)

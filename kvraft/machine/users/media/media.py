@@ -1,0 +1,201 @@
+"""Commands on media files. The state machine keeps their metadata and never touches the object store.
+
+    reserve -> (renew)* -> commit -> deletion, expiry or erasure -> garbage -> forget
+
+An object name is recorded before any content is stored under it, and leaves the state only after a node has
+deleted that content. A crash at any step therefore leaves no unknown object.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvraft.api.limits import MEDIA_FILES_MAX, MEDIA_REFERENCES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.media_row_pb2 import MediaRow
+from kvraft.machine.results import Failed
+from kvraft.machine.users.core import effects, keys, placement, timers
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.space import ROW_WORK, UserSpace
+from kvraft.machine.users.media import media_rows
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import media_pb2
+
+FORGET_MAX = 1_000
+"""Garbage entries in one command."""
+_FILE_WORK = ROW_WORK * 8
+_REMOVE_WORK_MAX = _FILE_WORK + ROW_WORK * 2 * MEDIA_REFERENCES_MAX
+_Update = media_pb2.UpdateUploadCommand
+
+
+@command("reserve_media")
+def reserve(
+    space: UserSpace, command: media_pb2.ReserveMediaCommand
+) -> media_pb2.ReserveMediaResponse | Failed:
+    """Reserves quota for an upload. It replaces an unfinished upload with the same media ID."""
+    if space.get(keys.user_key(command.user_id)) is None:
+        return Failed(Reason.USER_NOT_FOUND, name=command.user_id)
+    file = media_rows.file_key(command.user_id, command.media_id)
+    known = media_rows.find(space.state, file)
+    if known is not None and known.create_ms:
+        if (known.sha256, known.size_bytes) != (command.sha256, command.size_bytes):
+            return Failed(Reason.MEDIA_ID_REUSED)
+        return media_pb2.ReserveMediaResponse(
+            media=media_rows.public(command.user_id, command.media_id, known)
+        )
+    if space.get(media_rows.OBJECTS + command.object_name) is not None:
+        return Failed(Reason.MEDIA_UPLOAD_ABORTED)
+    used = media_rows.usage(space.state, media_rows.usage_key(command.user_id))
+    if known is not None:
+        used.files -= 1
+        used.size_bytes -= known.size_bytes
+    if used.files >= MEDIA_FILES_MAX or 0 < command.quota_bytes < used.size_bytes + command.size_bytes:
+        return Failed(Reason.MEDIA_QUOTA_EXCEEDED)
+    if known is not None:
+        remove(space, file, known)
+    row = MediaRow(
+        object_name=command.object_name,
+        mime_type=command.mime_type,
+        size_bytes=command.size_bytes,
+        sha256=command.sha256,
+    )
+    put(space, file, row, space.clock_ms + command.timeout_ms)
+    space.put(media_rows.OBJECTS + row.object_name, keys.NO_ROW, None)
+    _count(space, command.user_id, 1, row.size_bytes)
+    return media_pb2.ReserveMediaResponse()
+
+
+@command("update_upload")
+def update_upload(space: UserSpace, command: _Update) -> media_pb2.UpdateUploadResponse | Failed:
+    """Renews, commits or aborts a reservation. Every step is idempotent."""
+    file = media_rows.file_key(command.user_id, command.media_id)
+    row = media_rows.find(space.state, file)
+    if row is None or row.object_name != command.object_name:
+        is_abort = command.step == _Update.STEP_ABORT
+        return media_pb2.UpdateUploadResponse() if is_abort else Failed(Reason.MEDIA_UPLOAD_ABORTED)
+    if not row.create_ms:
+        due_ms = space.clock_ms + command.timeout_ms
+        if command.step == _Update.STEP_ABORT:
+            remove(space, file, row)
+        elif command.step == _Update.STEP_COMMIT:
+            row.create_ms = max(1, space.clock_ms)
+            row.expire_ms = command.lifetime_ms and space.clock_ms + command.lifetime_ms
+            put(space, file, row, min(due_ms, row.expire_ms or due_ms))
+        else:
+            put(space, file, row, due_ms)
+    media = media_rows.public(command.user_id, command.media_id, row) if row.create_ms else None
+    return media_pb2.UpdateUploadResponse(media=media)
+
+
+@command("delete_media", work=_REMOVE_WORK_MAX)
+def delete(space: UserSpace, request: media_pb2.DeleteMediaRequest) -> media_pb2.DeleteMediaResponse:
+    """Deletes a file or an unfinished upload."""
+    file = media_rows.file_key(request.user_id, request.media_id)
+    row = media_rows.find(space.state, file)
+    if row is not None:
+        remove(space, file, row)
+    return media_pb2.DeleteMediaResponse(deleted=row is not None)
+
+
+@command("bind_media_store")
+def bind_store(
+    space: UserSpace, command: media_pb2.BindMediaStoreCommand
+) -> media_pb2.BindMediaStoreResponse:
+    """Records the first store that a node proposes, or the new marker of an adopted one."""
+    row = media_rows.store(space.state)
+    if not row.store_id or (command.adopt and row.store_id == command.store_id):
+        row.store_id, row.marker = command.store_id, command.marker
+        space.put(media_rows.STORE, row.SerializeToString(deterministic=True), space.get(media_rows.STORE))
+    return media_pb2.BindMediaStoreResponse()
+
+
+@command("forget_media", work=ROW_WORK * FORGET_MAX)
+def forget(space: UserSpace, command: media_pb2.ForgetMediaCommand) -> media_pb2.ForgetMediaResponse:
+    """Removes garbage entries whose content a node has deleted."""
+    for entry in command.entries:
+        if (row := space.get(media_rows.GARBAGE + entry)) is not None:
+            space.delete(media_rows.GARBAGE + entry, row)
+    return media_pb2.ForgetMediaResponse()
+
+
+@timers.fires(media_rows.TAG)
+def _expire(space: UserSpace, file: bytes) -> None:
+    row = media_rows.find(space.state, file)
+    assert row is not None, f"the timer of file {file.hex()} outlived it"
+    row.due_ms = 0  # the timer that fired is gone
+    remove(space, file, row)
+
+
+def put(space: UserSpace, file: bytes, row: MediaRow, due_ms: int) -> None:
+    """Writes a file's row and moves its timer to `due_ms` (0: none)."""
+    if due_ms != row.due_ms:
+        if row.due_ms:
+            timers.delete(space, row.due_ms, media_rows.TAG, file)
+        if due_ms:
+            timers.put(space, due_ms, media_rows.TAG, file)
+        row.due_ms = due_ms
+    space.put(file, row.SerializeToString(deterministic=True), space.get(file))
+
+
+def remove(space: UserSpace, file: bytes, row: MediaRow) -> None:
+    """Deletes a file's rows, frees its quota and moves its object to the garbage list."""
+    for row_key, stored in list(media_rows.prefixed(space.state, file)):
+        space.delete(row_key, stored)
+        if message := row_key[len(file) :]:
+            unlink(space, file, message, row.object_name)
+    if row.due_ms:
+        timers.delete(space, row.due_ms, media_rows.TAG, file)
+    space.delete(media_rows.OBJECTS + row.object_name, keys.NO_ROW)
+    garbage = media_rows.garbage_key(space.revision, row.object_name)
+    space.put(garbage, keys.NO_ROW, None)
+    _count(space, keys.owner_of_row(file), -1, -row.size_bytes)
+
+
+def unlink(space: UserSpace, file: bytes, message: bytes, object_name: bytes) -> None:
+    """Deletes the link from a message to a file. It lies in the shard of the message's destination."""
+    link = media_rows.link_key(message, object_name)
+    shard = placement.of_row(link) or 0
+    effects.send(space, keys.owner_of_row(file), [shard], Effect(space, "media_unlink", link))
+
+
+@effects.handler("media_unlink")
+def _delete_link(space: UserSpace, _: object, effect: Effect) -> None:
+    if (file := space.get(effect.body)) is not None:
+        space.delete(effect.body, file)
+
+
+def erasure_work(state: StateReader, user_id: str) -> int:
+    """Returns an upper bound of the work of `erase`."""
+    return media_rows.usage(state, media_rows.usage_key(user_id)).files * _REMOVE_WORK_MAX
+
+
+def erase(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Removes the files of a user who is being erased, in steps of one file."""
+    for media_id, row in media_rows.rows_of(space.state, user_id):
+        remove(space, media_rows.file_key(user_id, media_id), row)
+        yield 0
+
+
+def after_restore(space: UserSpace) -> None:
+    """Gives up ownership of the store: the original cluster may still be using its objects."""
+    row = media_rows.store(space.state)
+    if row.marker:
+        row.marker = b""
+        space.put(media_rows.STORE, row.SerializeToString(deterministic=True), space.get(media_rows.STORE))
+
+
+def _count(space: UserSpace, user_id: str, files: int, size_bytes: int) -> None:
+    for row_key in (media_rows.usage_key(user_id), media_rows.TOTAL):
+        add_usage(space, row_key, files, size_bytes)
+
+
+def add_usage(space: UserSpace, row_key: bytes, files: int, size_bytes: int) -> None:
+    """Changes the usage of a user or of the cell."""
+    previous, used = space.get(row_key), media_rows.usage(space.state, row_key)
+    used.files += files
+    used.size_bytes += size_bytes
+    if used.files:
+        space.put(row_key, used.SerializeToString(deterministic=True), previous)
+    elif previous is not None:
+        space.delete(row_key, previous)

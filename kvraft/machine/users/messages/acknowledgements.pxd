@@ -1,0 +1,23 @@
+cimport cython
+
+from kvraft.machine.plain cimport Acknowledgement
+from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.queues cimport queues
+from kvraft.machine.users.queues.open_queue cimport OpenQueue
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow
+from kvraft.machine.users.core.space cimport UserSpace
+
+cdef class _Acknowledging:
+    cdef OpenQueue _queue
+    cdef UserSpace _space
+    cdef object count
+    cdef dict wanted
+
+    @cython.locals(queue=OpenQueue, row=QueueRow)
+    cdef through(self, through_seq)
+    cdef one(self, seq)
+    cdef _acknowledge(self, seq, bytes encoded)
+
+@cython.locals(queue=OpenQueue, acknowledging=_Acknowledging)
+cpdef apply(UserSpace space, Acknowledgement acknowledgement, list nacks)
+cdef _refused(UserSpace space, user_id, device_id, epoch)

@@ -1,0 +1,162 @@
+"""Acknowledgements: what a device has is deleted from its queue, and what it cannot handle is counted.
+
+Only the session that a device has may acknowledge: its epoch fences off those before it. The order within a
+command is acknowledgements first, then failures, then receipts, which are messages like any other and may go
+to the very queue that was acknowledged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+
+from kvraft.api.reasons import Reason
+from kvraft.machine.plain import Acknowledgement, outgoing
+from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts.fanout import Order
+from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import dead_letters, queues
+from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.v1 import message_pb2, session_pb2
+
+RECEIPT_MESSAGES_MAX = 1_000
+"""Message IDs in one receipt, which then fits the payload limit."""
+_HONORING_BLOCKS = Order(honors_blocks=True)
+
+
+@command("acknowledge_messages")
+def acknowledge(
+    space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest
+) -> message_pb2.AcknowledgeMessagesResponse | Failed:
+    """Deletes what is acknowledged, and counts failures of the first message."""
+    # Slices, because iterating over a repeated field ends with a costly IndexError.
+    acknowledgement = Acknowledgement(
+        request.user_id, request.device_id, request.epoch, request.through_seq, request.seqs[:]
+    )
+    return apply(space, acknowledgement, request.nacks[:])
+
+
+def apply(
+    space: UserSpace, acknowledgement: Acknowledgement, nacks: list[message_pb2.Nack]
+) -> message_pb2.AcknowledgeMessagesResponse | Failed:
+    """Like `acknowledge`, for a decoded request."""
+    user_id, device_id = acknowledgement.user_id, acknowledgement.device_id
+    refused = _refused(space, user_id, device_id, acknowledgement.epoch)
+    if refused is not None:
+        return refused
+    queue = OpenQueue(space, user_id, device_id)
+    row, through_seq, seqs = queue.row, acknowledgement.through_seq, acknowledgement.seqs
+    named = max(through_seq, *seqs, *[nack.seq for nack in nacks]) if seqs or nacks else through_seq
+    if named >= row.next_seq:
+        return Failed(Reason.SEQ_NOT_GIVEN, name=str(named))
+    acknowledging = _Acknowledging(space, queue)
+    acknowledging.through(through_seq)
+    for seq in seqs:
+        acknowledging.one(seq)
+    queue.settle()
+    failures = dead = 0
+    for nack in nacks:
+        if dead_letters.is_suspect(queue, nack.seq):
+            failures += 1
+            dead += dead_letters.count_failure(space, queue, nack.reason)
+    if acknowledging.count or failures:
+        queue.close()
+    if acknowledging.wanted:
+        _send_receipts(space, user_id, device_id, acknowledging.wanted)
+    response = message_pb2.AcknowledgeMessagesResponse()  # keyword arguments cost more than assignments
+    response.acknowledged, response.ack_floor = acknowledging.count, row.ack_floor
+    if dead:
+        response.dead = dead
+    return response
+
+
+def _refused(space: UserSpace, user_id: str, device_id: str, epoch: int) -> Failed | None:
+    session = space.get(keys.session_key(user_id, device_id))
+    if session is not None:
+        if _epoch_of(session) != epoch:
+            return Failed(Reason.SESSION_SUPERSEDED)
+    elif epoch:
+        return Failed(Reason.SESSION_SUPERSEDED)
+    elif not has_device(space.state, user_id, device_id):
+        return Failed(Reason.DEVICE_NOT_FOUND)
+    return None
+
+
+@lru_cache(maxsize=8192)  # every acknowledgement reads its session, which rarely changes
+def _epoch_of(session: bytes) -> int:
+    return session_pb2.Session.FromString(session).epoch
+
+
+def _send_receipts(space: UserSpace, user_id: str, device_id: str, wanted: Mapping[str, list[str]]) -> None:
+    """Queues a receipt for each sender, unless the sender is unknown, has a full queue or blocks the user."""
+    for sender_id, message_ids in wanted.items():
+        for number, first in enumerate(range(0, len(message_ids), RECEIPT_MESSAGES_MAX)):
+            receipt = message_pb2.Receipt(
+                user_id=user_id,
+                device_id=device_id,
+                message_ids=message_ids[first : first + RECEIPT_MESSAGES_MAX],
+            )
+            receipt.acknowledge_time.FromMilliseconds(space.clock_ms)
+            suffix = f"-{number}" if number else ""
+            message = message_pb2.Message(
+                message_id=f"receipt-{space.revision}{suffix}",
+                sender_id=user_id,
+                sender_device_id=device_id,
+                user_id=sender_id,
+                content_type=message_pb2.CONTENT_TYPE_RECEIPT,
+                payload=receipt.SerializeToString(deterministic=True),
+            )
+            effect = Effect(space, "enqueue", _HONORING_BLOCKS, outgoing(message))
+            effect.is_optional = True
+            effects.send(space, user_id, (sender_id,), effect)
+
+
+class _Acknowledging:
+    """The acknowledgements of one command."""
+
+    __slots__ = ("_queue", "_space", "count", "wanted")
+
+    def __init__(self, space: UserSpace, queue: OpenQueue) -> None:
+        self._space = space
+        self._queue = queue
+        self.count = 0
+        self.wanted: dict[str, list[str]] = {}
+        """The messages of each sender that wants receipts, in order."""
+
+    def through(self, through_seq: int) -> None:
+        """Acknowledges all messages up to this number."""
+        queue, row = self._queue, self._queue.row
+        seq = row.ack_floor + 1
+        if through_seq < seq:
+            return
+        while seq <= through_seq:
+            found = queues.first_from(self._space.state, queue.key, seq, row.next_seq)
+            if found is None or found[0] > through_seq:
+                break
+            self._acknowledge(found[0], found[1])
+            seq = found[0] + 1
+        queue.taken_through(through_seq)
+
+    def one(self, seq: int) -> None:
+        """Acknowledges one message, if it is there."""
+        if seq > self._queue.row.ack_floor:
+            encoded = self._space.get(keys.entry_key(self._queue.key, seq))
+            if encoded is not None:
+                self._acknowledge(seq, encoded)
+
+    def _acknowledge(self, seq: int, encoded: bytes) -> None:
+        entry = self._queue.take(seq, encoded)
+        self._queue.row.acked += 1
+        self.count += 1
+        if entry.request_receipt:
+            self._want_receipt(entry)
+        self._queue.release(entry)
+
+    def _want_receipt(self, entry: EntryRow) -> None:
+        message = queues.message_of(self._space.state, entry)
+        self.wanted.setdefault(message.sender_id, []).append(message.message_id)

@@ -1,0 +1,17 @@
+cimport cython
+
+from kvraft.machine.plain cimport Outgoing
+from kvraft.machine.send_result cimport SendResult
+from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.core.space cimport UserSpace
+
+@cython.locals(payload=bytes, conversation=bytes)
+cpdef fingerprint(Outgoing message)
+
+cdef class SendRecord:
+    cdef UserSpace _space
+    cdef Outgoing _message
+    cdef object _fingerprint, _row_key, _row_key_before
+
+    cpdef answer(self)
+    cpdef remember(self, SendResult result)

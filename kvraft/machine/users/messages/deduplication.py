@@ -1,0 +1,156 @@
+"""The memory for duplicates: what was sent in the last day, and what was answered.
+
+Rows lie in generations of a day, by the time at which a message was accepted, so a message that was accepted
+within the last 24 hours is in this generation or in the one before, and whole generations are forgotten in
+the order of their rows. A row names no user: its key is a digest, and what it answers leaves out names.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterator
+from hashlib import blake2b
+from itertools import islice
+from typing import NamedTuple
+
+import xxhash
+
+from kvraft.api.limits import REMEMBERED_MS
+from kvraft.api.reasons import Reason
+from kvraft.machine import sweeps
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.results import Failed
+from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+
+_SWEEP = "sent"
+_USER, _GROUP = keys.RowKind.USER, keys.RowKind.GROUP
+FINGERPRINT_BYTES = 8
+"""What a row begins with; the answer follows, a `SendResult`."""
+# content type, lengths of payload and conversation id
+_CONTENT = struct.Struct(">III")
+# size, lengths of URI, media type and SHA-256
+_MEDIA = struct.Struct(">QIII")
+
+
+def fingerprint(message: Outgoing) -> bytes:
+    """Returns 64 bits of what a message says. How it is written down does not count: that may change with the
+    version of a library, and all nodes must agree. When it was sent and how long it lives are not part of
+    it."""
+    payload, conversation = message.payload, message.conversation_id.encode()
+    said = _CONTENT.pack(message.content_type, len(payload), len(conversation)) + payload + conversation
+    media = message.media
+    if media is not None:
+        uri, mime_type, sha256 = media.uri.encode(), media.mime_type.encode(), media.sha256
+        lengths = _MEDIA.pack(media.size_bytes, len(uri), len(mime_type), len(sha256))
+        said += lengths + uri + mime_type + sha256
+    return xxhash.xxh3_64_digest(said)
+
+
+class SendRecord:
+    """What is known of one message that is being sent."""
+
+    __slots__ = ("_fingerprint", "_message", "_row_key", "_row_key_before", "_space")
+
+    def __init__(self, space: UserSpace, message: Outgoing) -> None:
+        self._space = space
+        self._message = message
+        self._fingerprint = fingerprint(message)
+        group_id = message.group_id
+        self._row_key, self._row_key_before = keys.sent_keys(
+            space.clock_ms // REMEMBERED_MS,
+            _GROUP if group_id else _USER,
+            group_id or message.user_id,
+            message.sender_id,
+            message.message_id,
+        )
+
+    def answer(self) -> SendResult | Failed | None:
+        """Returns what the message was answered within the last day, or that another had its id; None: it is
+        new."""
+        space = self._space
+        row = space.get(self._row_key) or space.get(self._row_key_before)
+        if row is None and space.migrated is not None:
+            row = self._migrated_row(int.from_bytes(space.migrated, "big"))
+        if row is None:
+            return None
+        result = SendResult(row[FINGERPRINT_BYTES:])
+        if self._space.clock_ms - result.accept_ms >= REMEMBERED_MS:
+            return None
+        return result.again() if row.startswith(self._fingerprint) else Failed(Reason.MESSAGE_ID_REUSED)
+
+    def _migrated_row(self, migrated_ms: int) -> bytes | None:
+        """Returns the row under the key of data format 2: a migration cannot recompute a hash."""
+        space, message = self._space, self._message
+        if space.clock_ms - migrated_ms >= REMEMBERED_MS:
+            return None
+        destination = f"g:{message.group_id}" if message.group_id else f"u:{message.user_id}"
+        hashed = f"{destination}\0{message.sender_id}\0{message.message_id}".encode()
+        shard = zlib.crc32(destination.encode()) % 1024
+        suffix = shard.to_bytes(2, "big") + blake2b(hashed, digest_size=16).digest()
+        today, yesterday = (key[: -len(suffix)] + suffix for key in (self._row_key, self._row_key_before))
+        return space.state.get(today) or space.state.get(yesterday)
+
+    def remember(self, result: SendResult) -> None:
+        """Keeps the answer of a message that is new; it must not name anybody."""
+        self._space.put(self._row_key, self._fingerprint + result.packed, None)
+
+
+class Record(NamedTuple):
+    """The row of a message. Its duplicate flag, which `SendResult.again` sets in every response, records
+    whether the message has been deleted."""
+
+    row_key: bytes
+    row: bytes
+
+    @property
+    def revision(self) -> int:
+        """The revision at which the message was accepted."""
+        return SendResult(self.row[FINGERPRINT_BYTES:]).revision
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether the sender deleted the message for everyone."""
+        return bool(self.row[FINGERPRINT_BYTES])
+
+    def rewrite(self, space: UserSpace, *, is_deleted: bool) -> None:
+        """Writes the row again with this flag."""
+        row = self.row
+        space.put(
+            self.row_key, row[:FINGERPRINT_BYTES] + bytes((is_deleted,)) + row[FINGERPRINT_BYTES + 1 :], row
+        )
+
+
+def find(space: UserSpace, user_id: str, group_id: str, sender_id: str, message_id: str) -> Record | None:
+    """Returns the record of a message that was accepted within the last 24 hours."""
+    generation, kind = space.clock_ms // REMEMBERED_MS, _GROUP if group_id else _USER
+    for row_key in keys.sent_keys(generation, kind, group_id or user_id, sender_id, message_id):
+        row = space.get(row_key)
+        if row is not None and space.clock_ms - SendResult(row[FINGERPRINT_BYTES:]).accept_ms < REMEMBERED_MS:
+            return Record(row_key, row)
+    return None
+
+
+def has_forgettable(state: StateReader, clock_ms: int) -> bool:
+    """Returns whether there are rows that are too old to matter."""
+    return next(_forgettable(state, clock_ms), None) is not None
+
+
+def forget(space: UserSpace, rows_max: int) -> int:
+    """Deletes rows that are too old to matter, at most so many; how many."""
+    doomed = list(islice(_forgettable(space.state, space.clock_ms), rows_max))
+    for row_key, row in doomed:
+        space.delete(row_key, row)
+    if doomed:
+        sweeps.move(space.state, _SWEEP, doomed[-1][0])
+    return len(doomed)
+
+
+def _forgettable(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
+    if placement.is_moving(state):
+        return iter(())  # a move compares the rows of two cells
+    start, end = keys.sent_before(max(0, clock_ms // REMEMBERED_MS - 1))
+    return state.scan(min(end, sweeps.place(state, _SWEEP, start)), end)

@@ -1,0 +1,20 @@
+cimport cython
+
+from kvraft.machine.plain cimport Outgoing, outgoing
+from kvraft.machine.send_result cimport SendResult, accepted
+from kvraft.machine.users.core cimport effects
+from kvraft.machine.users.core.effects cimport Effect, Route
+from kvraft.machine.users.core.space cimport UserSpace
+from kvraft.machine.users.history cimport history
+from kvraft.machine.users.messages.deduplication cimport SendRecord
+from kvraft.machine.users.messages.recipients cimport recipients
+from kvraft.machine.users.queues cimport queues
+from kvraft.machine.users.queues.open_queue cimport OpenQueue, enqueue, new_entry
+
+@cython.locals(record=SendRecord)
+cpdef send_plain(UserSpace space, Outgoing message)
+cdef _send_to_user(UserSpace space, Outgoing message, SendRecord record, tuple times, collapse_key, payloads)
+@cython.locals(queue=OpenQueue, accepting=list, full=list, result=SendResult)
+cdef SendResult _queue(UserSpace space, Outgoing message, tuple to, tuple times, collapse_key)
+cdef _keep(UserSpace space, Outgoing message, bint is_blocked)
+cdef tuple _times(request, clock_ms)

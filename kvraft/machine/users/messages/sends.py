@@ -1,0 +1,272 @@
+"""Sending: to all devices of a user, or of every member of a group, as one change of the state.
+
+Whatever decides about a message is looked at here, at its own place in the log: who the members are and what
+devices they have, who has blocked whom, and which queues are full. A block comes last and changes nothing of
+what a sender is answered: whoever is blocked is refused for the same reasons as everybody else, and else gets
+an answer that looks the same and has a revision of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kvraft.api import media_uris
+from kvraft.api.limits import AHEAD_MS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.machine import work
+from kvraft.machine.plain import Outgoing, outgoing
+from kvraft.machine.results import Failed
+from kvraft.machine.send_result import SendResult, accepted
+from kvraft.machine.users.accounts import fanout
+from kvraft.machine.users.accounts.fanout import Order, Recipient
+from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core.effects import Effect, Route
+from kvraft.machine.users.core.registry import Steps, command
+from kvraft.machine.users.core.rows import Device
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history
+from kvraft.machine.users.media import media_shares
+from kvraft.machine.users.messages import device_payloads
+from kvraft.machine.users.messages.deduplication import SendRecord
+from kvraft.machine.users.messages.recipients import estimate, recipients
+from kvraft.machine.users.queues import collapse_keys, queues
+from kvraft.machine.users.queues.open_queue import OpenQueue, enqueue, new_entry
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2
+
+FULL_RESULTS_MAX = 100
+"""Devices of a group whose full queues an answer names."""
+
+
+_QUEUED, _SCHEDULED = message_pb2.SEND_OUTCOME_QUEUED, message_pb2.SEND_OUTCOME_SCHEDULED
+_BLOCKED, _NO_RECIPIENTS = message_pb2.SEND_OUTCOME_BLOCKED, message_pb2.SEND_OUTCOME_NO_RECIPIENTS
+
+_Times = tuple[int, int]
+"""When a message is queued (0: now) and when it expires (0: after the default time), by replicated time."""
+
+
+def _reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], None] | None:
+    sender_id = request.message.sender_id
+    file = media_uris.parse(request.message.media.uri) if request.message.HasField("media") else None
+
+    def read(state: StateReader) -> None:
+        if request.device_payloads:
+            state.get(keys.user_key(sender_id))
+        if file is not None:
+            media_shares.reader_floor(state, sender_id)
+            media_shares.readable(state, *file, sender_id)
+
+    return read if request.device_payloads or file is not None else None
+
+
+@command("send_message", work=lambda state, request: estimate(state, request.message.group_id), reads=_reads)
+def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed | Steps:
+    """Queues a message, or answers what it was answered before."""
+    message = outgoing(request.message)
+    message.keep_history, message.copy_to_sender = request.keep_history, request.copy_to_sender
+    payloads = request.device_payloads
+    record = SendRecord(space, device_payloads.combined(message, payloads) if payloads else message)
+    known = record.answer()
+    if known is not None:
+        return known
+    times = _times(request, space.clock_ms)
+    if times is None:
+        return Failed(Reason.TIME_NOT_AHEAD)
+    if (refusal := media_shares.refusal(space, message)) is not None:
+        return refusal
+    collapse_key = request.collapse_key and collapse_keys.stored(space, request)
+    if message.group_id:
+        return _send_to_group(space, message, record, times, collapse_key)
+    return _send_to_user(space, message, record, times, collapse_key, device_payloads.by_device(payloads))
+
+
+def send_plain(space: UserSpace, message: Outgoing) -> SendResult | Failed:
+    """Like `send`, for a message to a user without times or collapse key."""
+    record = SendRecord(space, message)
+    known = record.answer()
+    return _send_to_user(space, message, record, (0, 0), "", None) if known is None else known
+
+
+def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
+    space: UserSpace,
+    message: Outgoing,
+    record: SendRecord,
+    times: _Times,
+    collapse_key: str,
+    payloads: dict[Device, bytes] | None,
+) -> SendResult | Failed:
+    user_id, sender_id = message.user_id, message.sender_id
+    to = recipients(space.state, message)
+    if payloads:
+        if isinstance(to, Failed):
+            return to
+        stale = device_payloads.mismatch(
+            space.foreign, payloads, user_id, sender_id, message.sender_device_id
+        )
+        if stale is not None:
+            return stale
+        message.copy_to_sender = True
+    if space.shards is not None and (refused := _prepare_for_sender(space, message)) is not None:
+        return refused
+    if isinstance(to, Failed):
+        return to
+    if payloads:
+        result = _queue_payloads(space, message, to[0], times, collapse_key, payloads)
+    else:
+        result = _queue(space, message, to[0], times, collapse_key)
+    if result is None:
+        return Failed(Reason.QUEUE_FULL)
+    if message.copy_to_sender and sender_id != user_id:
+        _copy_to_sender(space, message, payloads, times, collapse_key)
+    if message.keep_history:
+        _keep(space, message, to[0][2])
+    if message.media is not None:
+        media_shares.attach(space, message, to)
+    record.remember(result)
+    return result
+
+
+def _queue(
+    space: UserSpace, message: Outgoing, to: Recipient, times: _Times, collapse_key: str
+) -> SendResult | None:
+    """Queues a message for its recipient's devices. Returns None if all queues are full."""
+    user_id, device_ids, is_blocked = to
+    size_bytes = queues.size_of(message)
+    accepting: list[OpenQueue] = []
+    full: list[OpenQueue] = []
+    for device_id in device_ids:
+        queue = OpenQueue(space, user_id, device_id)
+        (accepting if queue.has_room(size_bytes) else full).append(queue)
+    if not accepting:
+        return None
+    if is_blocked:  # a blocked sender must not learn which queues are full
+        return accepted(_BLOCKED, space.revision, space.clock_ms, 0)
+    result = accepted(_SCHEDULED if times[0] else _QUEUED, space.revision, space.clock_ms, len(accepting))
+    seqs = enqueue(new_entry(space, message, len(accepting), times, collapse_key), accepting, times[0])
+    for position, queue in enumerate(accepting):
+        result.add_device(queue.device_id, seqs[position])
+    for queue in full:
+        result.add_device(queue.device_id, None)
+    return result
+
+
+def _queue_payloads(  # noqa: PLR0917
+    space: UserSpace,
+    message: Outgoing,
+    to: Recipient,
+    times: _Times,
+    collapse_key: str,
+    payloads: dict[Device, bytes],
+) -> SendResult | None:
+    """Like `_queue`, with a payload for each device."""
+    user_id, device_ids, is_blocked = to
+    copies = {
+        OpenQueue(space, user_id, each): _for_device(message, payloads, user_id, each) for each in device_ids
+    }
+    accepting = [queue for queue, copy in copies.items() if queue.has_room(queues.size_of(copy))]
+    if not accepting:
+        return None
+    if is_blocked:
+        return accepted(_BLOCKED, space.revision, space.clock_ms, 0)
+    result = accepted(_SCHEDULED if times[0] else _QUEUED, space.revision, space.clock_ms, len(accepting))
+    for queue, copy in copies.items():
+        seq = None
+        if queue in accepting:
+            (seq,) = enqueue(new_entry(space, copy, 1, times, collapse_key), [queue], times[0])
+        result.add_device(queue.device_id, seq)
+    return result
+
+
+def _for_device(
+    message: Outgoing, payloads: dict[Device, bytes] | None, user_id: str, device_id: str
+) -> Outgoing:
+    return device_payloads.with_payload(message, payloads[user_id, device_id]) if payloads else message
+
+
+def _prepare_for_sender(space: UserSpace, message: Outgoing) -> Failed | None:
+    """In a sharded cluster, checks that the sender's copies can be posted, and chooses the revision."""
+    if message.keep_history and space.revision % 2 != (message.sender_id < message.user_id):
+        # The two directions of a conversation are accepted by different cells, and must not share a revision.
+        space.advance_to(space.revision + 1)
+    has_copies = message.keep_history or message.copy_to_sender
+    is_full = has_copies and Route(space, message.user_id, (message.sender_id,)).is_full()
+    return Failed(Reason.OUTBOX_FULL) if is_full else None
+
+
+def _copy_to_sender(
+    space: UserSpace,
+    message: Outgoing,
+    payloads: dict[Device, bytes] | None,
+    times: _Times,
+    collapse_key: str,
+) -> None:
+    """Queues a direct message for its sender's other devices."""
+    # The same key to different recipients must not collapse in these queues.
+    own_key = collapse_key and collapse_keys.internal("copy", message.user_id, collapse_key)
+    for owner_id, device_id in payloads or [(message.sender_id, "")]:
+        if owner_id == message.sender_id:
+            order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=own_key, device_id=device_id)
+            effect = Effect(space, "enqueue", order, _for_device(message, payloads, owner_id, device_id))
+            effects.send(space, message.user_id, (owner_id,), effect)
+
+
+def _keep(space: UserSpace, message: Outgoing, is_blocked: bool) -> None:
+    """Appends a direct message to both sides of its conversation. A blocked sender keeps theirs."""
+    effect = Effect(space, "keep_for_sender", True, message)
+    if not is_blocked and message.sender_id != message.user_id:
+        history.add_direct(space, message.user_id, message.sender_id, effect, False)
+    effects.send(space, message.user_id, (message.sender_id,), effect)
+
+
+def _send_to_group(
+    space: UserSpace, message: Outgoing, record: SendRecord, times: _Times, collapse_key: str
+) -> Steps:
+    """Queues a message for a group in steps: a large one has thousands of queues."""
+    route = Route(space, message.group_id, group_rows.member_ids(space.state, message.group_id))
+    to = recipients(space.state, message, route.local)
+    if isinstance(to, Failed):
+        return to
+    devices = [(user_id, each) for user_id, device_ids, _ in to for each in device_ids]
+    yield work.ahead_for_queues(len(devices))
+    space.looked_at += 2 * len(to) + len(devices)
+    with_room, full = yield from fanout.open_queues(space, devices, queues.size_of(message))
+    if route.is_full():
+        return Failed(Reason.OUTBOX_FULL)
+    pending = route.remote_count()
+    if full and not with_room and not pending:
+        return Failed(Reason.QUEUE_FULL)
+    blockers = {user_id for user_id, _, is_blocking in to if is_blocking}
+    accepting = [each for each in with_room if each.user_id not in blockers] if blockers else with_room
+    order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=collapse_key, honors_blocks=True)
+    effect = Effect(space, "enqueue", order, message)
+    effect.prepared = [user_id for user_id, _, is_blocking in to if not is_blocking], accepting
+    if message.keep_history:
+        history.add_to_group(space, effect)
+    yield from route.send(effect)
+    media_shares.attach(space, message, to)
+    outcome = _SCHEDULED if times[0] else _QUEUED
+    if not accepting and not pending:
+        outcome = _BLOCKED if with_room else _NO_RECIPIENTS
+    result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
+    record.remember(result)
+    for queue in full[:FULL_RESULTS_MAX]:
+        result.add_device(queue.device_id, None, queue.user_id)
+    return result
+
+
+def _times(request: message_pb2.SendMessageRequest, clock_ms: int) -> _Times | None:
+    """None: a time has passed, or is too far ahead."""
+    due_ms = request.deliver_time.ToMilliseconds() if request.HasField("deliver_time") else 0
+    if due_ms > clock_ms + AHEAD_MS_MAX:
+        return None
+    if due_ms <= clock_ms:
+        due_ms = 0
+    match request.WhichOneof("expiration"):
+        case "ttl":
+            return due_ms, (due_ms or clock_ms) + request.ttl.ToMilliseconds()
+        case "expire_time":
+            expire_ms = request.expire_time.ToMilliseconds()
+            in_time = (due_ms or clock_ms) < expire_ms <= clock_ms + AHEAD_MS_MAX
+            return (due_ms, expire_ms) if in_time else None
+        case _:
+            return due_ms, 0

@@ -1,0 +1,56 @@
+"""Invariant checks of push tokens and the push feed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core.invariants import (
+    DANGLING_REFERENCE,
+    MISPLACED_INDEX,
+    Report,
+    queue_subject,
+    read_row,
+)
+from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.queues import push_feed, queues
+
+
+def deadline(row: bytes) -> int:
+    """Returns the deadline of the timer of a `PushRow`."""
+    return row_pb2.PushRow.FromString(row).return_ms
+
+
+def check_token(report: Report, user_id: str, device_id: str, encoded: bytes) -> None:
+    """Checks the `PushRow` of a device against its session, its queue and the indexes."""
+    state, subject, row = report.state, queue_subject(user_id, device_id), row_pb2.PushRow.FromString(encoded)
+    if not has_device(state, user_id, device_id):
+        report.found(DANGLING_REFERENCE, subject, "has a push token, but is not registered")
+        return
+    is_online = state.get(keys.session_key(user_id, device_id)) is not None
+    newest_seq = push_feed.newest_seq(state, user_id, device_id)
+    if row.create_ms and (is_online or not newest_seq):
+        report.found(MISPLACED_INDEX, subject, "has a push entry, but is online or has no messages")
+    if not row.create_ms and not is_online and newest_seq > row.notified_seq:
+        report.found(MISPLACED_INDEX, subject, f"is offline with message {newest_seq}, but has no push entry")
+    expected = push_feed.ONLINE if is_online else push_feed.PENDING if row.create_ms else push_feed.IDLE
+    if queues.find(state, user_id, device_id).push != expected:
+        report.found(MISPLACED_INDEX, subject, "its queue records a different push state")
+    if row.ready_ms:
+        index_key = push_feed.ready_key(row.ready_ms, user_id, device_id)
+    else:
+        index_key = timers.key(row.return_ms, push_feed.TIMER, push_feed.token_key(user_id, device_id))
+    if row.create_ms and state.get(index_key) is None:
+        report.found(MISPLACED_INDEX, subject, "its push entry is neither in the feed nor leased")
+
+
+def check_ready(report: Report) -> Iterator[None]:
+    """Checks the index of entries that can be leased, pausing at each row."""
+    for ready_ms, user_id, device_id in push_feed.ready(report.state):
+        yield
+        row = read_row(row_pb2.PushRow.FromString, report.state.get(push_feed.token_key(user_id, device_id)))
+        if row is None or row.ready_ms != ready_ms:
+            report.found(
+                MISPLACED_INDEX, queue_subject(user_id, device_id), "is in the push feed without an entry"
+            )

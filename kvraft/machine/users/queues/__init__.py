@@ -1,0 +1,9 @@
+"""The message queue of each device.
+
+queues, open_queue, queue_rows   reading, modifying and encoding a queue
+bodies, queued_copies            message bodies that queues share; finding a message's copies
+sequences, collapse_keys         the first sequence number; replacement of messages
+dead_letters, purges             failed deliveries; emptying a queue
+due_index, push_feed             indexes of queues by deadline, and of offline devices with messages
+queue_check                      invariant checks
+"""

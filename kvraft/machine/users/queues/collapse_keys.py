@@ -1,0 +1,71 @@
+"""Which queued messages a message with a collapse key replaces.
+
+A service's key is stored as given and is shared by all senders. An end user's key is stored in a form
+private to the sender, so that one user cannot delete another's messages. A sender's own message is replaced
+in either form.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import lru_cache
+from hashlib import blake2b
+
+from kvraft.machine import features
+from kvraft.machine.caller import END_USER
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.v1 import message_pb2
+
+_SUFFIX_BYTES = 64
+"""Length of the sender's digest in a private key, which makes it longer than any key that a caller may
+give."""
+
+
+def stored(space: UserSpace, request: message_pb2.SendMessageRequest) -> str:
+    """Returns the form in which the request's collapse key is stored; empty if it has none."""
+    key = request.collapse_key
+    if key and space.level >= features.SENDER_COLLAPSE_KEYS and space.space.caller.name.startswith(END_USER):
+        return key + _suffix(request.message.sender_id)
+    return key
+
+
+def internal(purpose: str, *ids: str) -> str:
+    """Returns a key for messages that the state machine queues by itself. An end user cannot give it."""
+    return purpose + ":" + blake2b("\0".join(ids).encode(), digest_size=16).hexdigest()
+
+
+def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> Iterator[tuple[int, bytes]]:
+    """Yields the sequence number and row of each message in the queue that `entry` replaces."""
+    key = entry.collapse_key
+    if found := _find(space, queue_key, key):
+        yield found
+    if space.level < features.SENDER_COLLAPSE_KEYS:
+        return
+    if len(key) > _SUFFIX_BYTES:
+        found = _find(space, queue_key, key[:-_SUFFIX_BYTES])
+        if found and key.endswith(_sender_suffix(space, EntryRow.decode(found[1]))):
+            yield found
+    elif found := _find(space, queue_key, key + _sender_suffix(space, entry)):
+        yield found
+
+
+def _find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | None:
+    row = space.get(keys.collapse_row_key(queue_key, key))
+    if row is None:
+        return None
+    seq = int.from_bytes(row)
+    encoded = space.get(keys.entry_key(queue_key, seq))
+    assert encoded is not None, f"a collapse key names message {seq}, which is not there"
+    return seq, encoded
+
+
+def _sender_suffix(space: UserSpace, entry: EntryRow) -> str:
+    return _suffix(queues.message_of(space.state, entry).sender_id)
+
+
+@lru_cache(maxsize=1024)
+def _suffix(sender_id: str) -> str:
+    return blake2b(sender_id.encode(), digest_size=_SUFFIX_BYTES // 2).hexdigest()

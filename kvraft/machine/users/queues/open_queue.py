@@ -1,0 +1,226 @@
+"""A queue while a command changes it.
+
+What happens to a queue goes through here: its counters, the number before its first message, the rows that
+find messages by their time or collapse key, and its one row in the index of what is due. `close` writes the
+queue's row and holds its laws: every number that was given is accounted for, and the index says when to look
+at this queue next. Two of one queue must not be open at the same time.
+"""
+
+from __future__ import annotations
+
+import struct
+
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import bodies, collapse_keys, due_index, push_feed, queues, sequences
+from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue
+
+DEFAULT_LIFE_MS = 30 * 24 * 60 * 60 * 1000
+"""How long a message lives in a queue if its sender does not say."""
+
+_SEQ = struct.Struct(">Q")
+
+
+def set_expiry(entry: EntryRow, clock_ms: int) -> None:
+    """Sets when an entry expires that is queued now. The entries of a queue that live the default time expire
+    in their order, because replicated time does not go back."""
+    default_ms = clock_ms + DEFAULT_LIFE_MS
+    expire_ms = entry.expire_ms
+    if not expire_ms:
+        entry.expire_ms = default_ms
+    entry.own_expiry = expire_ms not in (0, default_ms)
+
+
+class OpenQueue:
+    """The queue of a device."""
+
+    __slots__ = ("_appended", "_previous", "_space", "_took", "device_id", "key", "row", "user_id")
+
+    def __init__(self, space: UserSpace, user_id: str, device_id: str) -> None:
+        self._space = space
+        self.user_id = user_id
+        self.device_id = device_id
+        self.key = keys.queue_key(user_id, device_id)
+        self._previous = space.state.get(self.key)
+        self.row = (
+            sequences.new_queue(space.state, self.key)
+            if self._previous is None
+            else decode_queue(self._previous)
+        )
+        self._took = False
+        """Whether the first message may be another than `ack_floor` says."""
+        self._appended = False
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Returns whether the quota lets a message of this size in."""
+        row = self.row
+        return (
+            row.live + row.scheduled < queues.MESSAGES_MAX
+            and row.live_bytes + row.scheduled_bytes + size_bytes <= queues.BYTES_MAX
+        )
+
+    # --- messages that come -----------------------------------------------------------------------
+
+    def append(self, entry: EntryRow, encoded: bytes) -> int:
+        """Puts a message at the end; the number that it gets. `encoded` is `entry` as it is written."""
+        row = self.row
+        seq = row.next_seq
+        if entry.collapse_key:
+            self._collapse(entry, seq)
+        self._space.put(keys.entry_key(self.key, seq), encoded, None)
+        if entry.own_expiry:
+            self._space.put(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW, None)
+        row.next_seq = seq + 1
+        row.live += 1
+        row.live_bytes += entry.size_bytes
+        self._appended = True
+        self._look_at(entry.expire_ms)
+        return seq
+
+    def schedule(self, entry: EntryRow, encoded: bytes, due_ms: int) -> None:
+        """Keeps a message until it is due."""
+        row = self.row
+        self._space.put(keys.scheduled_key(self.key, due_ms, self._space.revision), encoded, None)
+        row.scheduled += 1
+        row.scheduled_bytes += entry.size_bytes
+        self._look_at(due_ms)
+
+    def unschedule(self, row_key: bytes, encoded: bytes) -> EntryRow:
+        """Takes a scheduled message away. Its body keeps the reference."""
+        entry = decode_entry(encoded)
+        self._space.delete(row_key, encoded)
+        self.row.scheduled -= 1
+        self.row.scheduled_bytes -= entry.size_bytes
+        return entry
+
+    def _collapse(self, entry: EntryRow, seq: int) -> None:
+        for older, encoded in collapse_keys.replaced(self._space, self.key, entry):
+            self.release(self.take(older, encoded))
+            self.row.collapsed += 1
+        self._space.put(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq), None)
+
+    def _look_at(self, due_ms: int) -> None:
+        """Notes that something is due then."""
+        row = self.row
+        if not row.due_ms or due_ms < row.due_ms:
+            self.look_next(due_ms)
+
+    def look_next(self, due_ms: int) -> None:
+        """Notes that nothing is due before; 0: that nothing is due at all."""
+        before = self.row.due_ms
+        if before == due_ms:
+            return
+        if before:
+            due_index.delete(self._space, before, self.user_id, self.device_id)
+        if due_ms:
+            due_index.put(self._space, due_ms, self.user_id, self.device_id)
+        self.row.due_ms = due_ms
+
+    # --- messages that go -------------------------------------------------------------------------
+
+    def take(self, seq: int, encoded: bytes) -> EntryRow:
+        """Takes a message away, whose row holds `encoded`; the caller counts what for. Its body keeps the
+        reference."""
+        space, row = self._space, self.row
+        entry = decode_entry(encoded)
+        space.delete(keys.entry_key(self.key, seq), encoded)
+        if entry.own_expiry:
+            space.delete(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW)
+        if entry.collapse_key:
+            space.delete(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq))
+        row.live -= 1
+        row.live_bytes -= entry.size_bytes
+        if seq == row.ack_floor + 1:
+            row.ack_floor = seq
+        self._took = True
+        return entry
+
+    def release(self, entry: EntryRow) -> None:
+        """Lets go of a message that is gone for good."""
+        if entry.body_id:
+            bodies.release(self._space, entry.body_owner, entry.body_id)
+
+    def taken_through(self, seq: int) -> None:
+        """Notes that all messages up to this number are gone: spares `settle` to look for them."""
+        self.row.ack_floor = max(self.row.ack_floor, seq)
+
+    def settle(self) -> None:
+        """Makes `ack_floor` the number before the first message. Failed attempts of one that is not the first
+        any more are forgotten."""
+        row = self.row
+        if not self._took:
+            return
+        self._took = False
+        if row.live:
+            found = queues.first_from(self._space.state, self.key, row.ack_floor + 1, row.next_seq)
+            assert found is not None, f"{row.live} messages are counted, and there is none"
+            row.ack_floor = found[0] - 1
+        else:
+            row.ack_floor = row.next_seq - 1
+        if row.suspect_seq and (not row.live or row.suspect_seq != row.ack_floor + 1):
+            row.suspect_seq = row.attempts = 0
+
+    def close(self) -> None:
+        """Writes the queue's row."""
+        self.settle()
+        row = self.row
+        assert (
+            row.next_seq - 1 - row.skipped
+            == row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged
+        ), f"the numbers of a queue do not add up: {row}"
+        if row.push:
+            self._update_push_entry()
+        self._space.put(self.key, row.encode(), self._previous)
+        self._space.touched.queues[self.user_id, self.device_id] = None
+
+    def _update_push_entry(self) -> None:
+        row = self.row
+        if row.push == push_feed.IDLE and self._appended and row.live:
+            push_feed.add_entry(self._space, self.user_id, self.device_id)
+            row.push = push_feed.PENDING
+        elif row.push == push_feed.PENDING and not row.live:
+            push_feed.remove_entry(self._space, self.user_id, self.device_id)
+            row.push = push_feed.IDLE
+
+
+def new_entry(
+    space: UserSpace,
+    message: Outgoing,
+    queue_count: int,
+    times: tuple[int, int] = (0, 0),
+    collapse_key: str = "",
+) -> EntryRow:
+    """Returns the entry of a message that will be put into `queue_count` queues, at least one.
+
+    `times` are when it is due (0: now) and when it expires (0: after the default time). The message is stored
+    inside the entry of a single queue, and once for several.
+    """
+    due_ms, expire_ms = times
+    entry = EntryRow(
+        queues.size_of(message), space.revision, space.clock_ms, expire_ms, message.request_receipt
+    )
+    entry.collapse_key = collapse_key
+    if not due_ms:
+        set_expiry(entry, space.clock_ms)
+    if queue_count == 1:
+        entry.message = message.encoded
+    else:
+        entry.body_owner = message.user_id  # none of a message to a group: several users share it
+        entry.body_id = bodies.add(space, entry.body_owner, message.encoded, queue_count)
+    return entry
+
+
+def enqueue(entry: EntryRow, into: list[OpenQueue], due_ms: int = 0) -> list[int]:
+    """Puts an entry into queues that have room, and closes them. Returns its sequence number in each, or 0 if
+    it waits until `due_ms`."""
+    encoded = entry.encode()
+    seqs = []
+    for queue in into:
+        if due_ms:
+            queue.schedule(entry, encoded, due_ms)
+            seqs.append(0)
+        else:
+            seqs.append(queue.append(entry, encoded))
+        queue.close()
+    return seqs

@@ -1,0 +1,38 @@
+"""Purging: a queue is emptied, and goes on with its numbers."""
+
+from __future__ import annotations
+
+from kvraft.api.reasons import Reason
+from kvraft.machine.results import Failed
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.registry import Steps, command
+from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.v1 import message_pb2
+
+
+@command("purge_queue", work=queues.MESSAGES_MAX)
+def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
+    """Deletes all messages, also those that are scheduled. Dead letters stay."""
+    if not has_device(space.state, request.user_id, request.device_id):
+        return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
+    queue = OpenQueue(space, request.user_id, request.device_id)
+    row = queue.row
+    purged, unscheduled = row.live, row.scheduled
+    yield queues.work_of(row)
+    seq = row.ack_floor + 1
+    while (found := queues.first_from(space.state, queue.key, seq, row.next_seq)) is not None:
+        queue.release(queue.take(*found))
+        row.purged += 1
+        seq = found[0] + 1
+        yield 0
+    for row_key, encoded in queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key)):
+        queue.release(queue.unschedule(row_key, encoded))
+        yield 0
+    if purged or unscheduled:
+        queue.taken_through(row.next_seq - 1)
+        queue.look_next(0)
+        queue.close()
+    return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)

@@ -1,0 +1,12 @@
+cimport cython
+
+from kvraft.machine.plain cimport Outgoing
+from kvraft.machine.protowire cimport Writer
+from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_queue
+
+cpdef size_of(Outgoing message)
+cpdef QueueRow find_by_key(state, bytes queue)
+cpdef tuple first_from(state, bytes queue, seq, next_seq)
+@cython.locals(writer=Writer)
+cpdef bytes encoded_delivery(state, QueueRow row, seq, EntryRow entry, bint redelivered)
