@@ -17,6 +17,7 @@ import pytest
 
 import kvraft
 from kvraft.api.shards import shard_of
+from kvraft.machine import features
 from kvraft.process import exit_codes
 from kvraft.tls.credentials import CallerCredentials
 from tests.cluster.cell_admin import kvctl
@@ -161,7 +162,7 @@ async def add_cell(cells: Cells) -> None:
     assert (await cells.shard_map()).version == 0
     async with cells.admin() as admin:
         raised = await admin.cluster.finalize_upgrade()
-    assert (raised.previous_level, raised.feature_level) == (1, 2)
+    assert (raised.previous_level, raised.feature_level) == (1, features.LATEST)
     await kvctl(cells, *adding)
 
 
