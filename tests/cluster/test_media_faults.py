@@ -13,6 +13,7 @@ import pytest
 from bench.processes import resident_bytes
 from kvraft.client import SyncClient
 from kvraft.local.ports import free_ports
+from kvraft.machine import features
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, until
@@ -96,7 +97,7 @@ def test_private_directories_are_reported(tmp_path: Path) -> None:
         cluster.own_flags = {each: [f"--media-store={tmp_path / f'disk{each}'}"] for each in (1, 2)}
         async with cluster, cluster.client() as client:
             await client.sessions.register_device("ann", "phone")
-            await at_level_2(cluster)
+            await at_latest_level(cluster)
             with stub_of(cluster, 1) as first, stub_of(cluster, 2) as second, stub_of(cluster, 3) as unset:
                 assert refusal(unset.upload, "ann", DATA) == "MEDIA_STORE_MISCONFIGURED"
                 first.upload("ann", DATA, media_id="f")
@@ -109,11 +110,12 @@ def test_private_directories_are_reported(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-async def at_level_2(cluster: Cluster) -> None:
+async def at_latest_level(cluster: Cluster) -> None:
     async def is_reached() -> bool:
-        return [each.feature_level for each in await cluster.statuses()] == [2] * len(cluster.members)
+        levels = [each.feature_level for each in await cluster.statuses()]
+        return levels == [features.LATEST] * len(cluster.members)
 
-    await eventually(is_reached, "every node is at feature level 2")
+    await eventually(is_reached, "every node is at the latest feature level")
 
 
 def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None:
@@ -122,7 +124,7 @@ def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None
         cluster = Cluster(tmp_path, nodes=1, flags=[f"--ops-address={ops}"])
         async with cluster, cluster.client() as client:
             await client.sessions.register_device("ann", "phone")
-            await at_level_2(cluster)
+            await at_latest_level(cluster)
             store, path = cluster.data_directory(1) / "media", "/v1/users/ann/media/f/content"
             with stub_of(cluster, 1) as stub, front(cluster.endpoints) as gateway:
                 assert post(gateway, "ann", DATA, "mediaId=f").status == 200
@@ -160,7 +162,7 @@ def test_a_restored_cluster_changes_the_store_only_after_adopting_it(tmp_path: P
     async def story() -> None:
         async with Cluster(tmp_path / "old", nodes=1, flags=[flag]) as old, old.client() as client:
             await client.sessions.register_device("ann", "phone")
-            await at_level_2(old)
+            await at_latest_level(old)
             with stub_of(old, 1) as original:
                 for name in ("kept", "gone", "contested"):
                     original.upload("ann", name.encode(), media_id=name)

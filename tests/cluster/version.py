@@ -1,8 +1,7 @@
 """Runs kvraft as if it were of another version: `python version.py LEVEL serve ...`.
 
-Version 1 can do feature level 1, and its machine does not know comparing and setting. Version 2 can also do
-level 2, which brings that. There is no release yet that could be installed beside this one: both are this
-tree, less what they do not know.
+Version N supports the feature levels 1 to N. Version 1 lacks CompareAndSet, which level 2 introduces. All of
+them are this tree with patches; `tests/compat` upgrades from the real releases.
 """
 
 from __future__ import annotations

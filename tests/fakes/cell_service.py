@@ -12,6 +12,7 @@ from typing import Any
 import grpc
 
 from kvraft.api.shards import SHARDS
+from kvraft.machine import features
 from kvraft.v1 import (
     admin_pb2,
     admin_pb2_grpc,
@@ -57,7 +58,7 @@ class FakeCells(
             if cell.state != cell_pb2.CELL_STATE_REMOVED:
                 count = list(self.map.owners).count(cell.cell_id) if self.map.owners else SHARDS
                 status = response.cells.add(
-                    cell=cell, shard_count=count, leader_id=1, revision=7, feature_level=2
+                    cell=cell, shard_count=count, leader_id=1, revision=7, feature_level=features.LATEST
                 )
                 status.error = "no leader" if cell.cell_id in self.unreachable else ""
                 for move in self.map.moves:

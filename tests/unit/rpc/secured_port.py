@@ -16,6 +16,7 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION
 from kvraft.machine.results import Answer, Failed
 from kvraft.node.sharing import CALLER
@@ -61,7 +62,7 @@ class SecuredPort:
 
     def __init__(self, server: grpc.aio.Server) -> None:
         self.node = node = LaggingNode()
-        node.wall_ms, node.told.feature_level = NOW_S * 1_000 + 990, 2
+        node.wall_ms, node.told.feature_level = NOW_S * 1_000 + 990, features.LATEST
         node.lead()
         for name in ("admin", "service", "viewer"):
             node.do(update_principal={"principal": {"name": name, "roles": [name]}})

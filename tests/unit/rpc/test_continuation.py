@@ -9,14 +9,14 @@ import grpc.aio
 import pytest
 
 from kvraft.api import errors
-from kvraft.machine import machine
+from kvraft.machine import features, machine
 from kvraft.machine.results import Answer
 from kvraft.v1 import client_pb2, client_pb2_grpc, pipeline_pb2, pipeline_pb2_grpc
 from tests.fakes.one_node import one_node
 
 
 async def send(
-    commands: list[Any], *, attempts: int = 1, fails_at: int = 0, level: int = 2, **fields: Any
+    commands: list[Any], *, attempts: int = 1, fails_at: int = 0, level: int = features.LATEST, **fields: Any
 ) -> list[pipeline_pb2.PipelineResponse]:
     """Sends one batch repeatedly under one request ID. The node refuses its `fails_at`-th proposal."""
     async with one_node() as served, grpc.aio.insecure_channel(served.endpoints) as channel:

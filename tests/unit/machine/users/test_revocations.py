@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users import due
 from kvraft.machine.users.auth import revocations
@@ -18,7 +19,7 @@ USER = {"user_id": "cynthia"}
 
 
 class Store(UserStore):
-    def __init__(self, level: int = 2) -> None:
+    def __init__(self, level: int = features.LATEST) -> None:
         super().__init__()
         self.level = level
         self.run(update_issuer={"issuer": {"name": "login"}})
@@ -35,7 +36,7 @@ class Store(UserStore):
         return list(self.state.scan(keys.REVOCATION, keys.RESTORE_TIME))
 
 
-@pytest.mark.parametrize("revoked_at_level", [1, 2])
+@pytest.mark.parametrize("revoked_at_level", range(1, features.LATEST + 1))
 @pytest.mark.parametrize("revoked", [PHONE, USER])
 @pytest.mark.parametrize("deletion", [{"remove_device": PHONE}, {"erase_user": USER}])
 def test_it_survives_deletion(revoked_at_level: int, revoked: Any, deletion: Any) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from kvraft.machine import features
 from kvraft.node.sharing import Share
 from kvraft.node.watches import presence as subscriptions
 from kvraft.rpc.users import presence_watch
@@ -63,7 +64,7 @@ def run(service: Service, story: Callable[[Viewer, int], Awaitable[None]]) -> No
         viewer.end()
         await until(lambda: not service.node.watches.is_used)
 
-    service.node.told.feature_level = 2
+    service.node.told.feature_level = features.LATEST
     service.node.machine.clock_ms = 3 * 86_400_000
     service.runner.run(main())
 
