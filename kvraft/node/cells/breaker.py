@@ -2,6 +2,7 @@
 
 After a failed call the cell is probed in the background until it responds. Once it has been failing for
 `PATIENCE_S`, calls fail without being sent, so they neither wait for a timeout nor have an unknown outcome.
+An optional read, such as one entry of a list, waits only for `OPTIONAL_S`.
 """
 
 from __future__ import annotations
@@ -15,13 +16,15 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine.cells import directory
-from kvraft.node.cells.retry import PATIENCE_S, CellDownError
+from kvraft.node.cells.retry import PATIENCE_S, CellDownError, Retries
 
 if TYPE_CHECKING:
     from kvraft.node.cells.cells import Cells
 
 T = TypeVar("T")
 PROBE_INTERVAL_S = 0.1
+OPTIONAL_S = 0.8
+"""How long an optional read waits for its cell."""
 
 
 class Breaker:
@@ -30,6 +33,8 @@ class Breaker:
     def __init__(self, cells: Cells) -> None:
         self._cells = cells
         self._probed: set[int] = set()
+        self._overdue: dict[int, asyncio.Task[None]] = {}
+        """By cell, the last optional read that ran out of time."""
 
     async def call(self, cell_id: int, attempt: Callable[[], Awaitable[T]]) -> T:
         """Makes one call through `Cells.links`, unless the cell is down. Raises RequestError."""
@@ -45,6 +50,30 @@ class Breaker:
                 self._probed.add(cell_id)
                 self._cells.spawn(self._probe(cell_id))
             raise
+
+    async def optional(self, cell_id: int, attempt: Callable[[], Awaitable[T]]) -> T | None:
+        """Implements `Host.optional`."""
+        if (left_s := self.optional_wait_s(cell_id)) <= 0:
+            return None
+        results: list[T] = []
+
+        async def read() -> None:
+            with suppress(RequestError):
+                results.append(await Retries(self._cells, left_s).run(attempt))
+
+        # It is never cancelled: only a call that reaches its deadline shows that a node hangs.
+        task = self._cells.spawn(read())
+        if not (await asyncio.wait((task,), timeout=left_s))[0]:
+            self._overdue[cell_id] = task
+        if not results and (refusal := self._cells.node_refusal) is not None:
+            raise refusal
+        return results[0] if results else None
+
+    def optional_wait_s(self, cell_id: int) -> float:
+        """Returns how long an optional read may wait: 0 for a cell that is known to be failing."""
+        if cell_id in self._overdue and not self._overdue[cell_id].done():
+            return 0.0
+        return max(0.0, OPTIONAL_S - self._failing_s(cell_id)) if cell_id in self._probed else OPTIONAL_S
 
     def _failing_s(self, cell_id: int) -> float:
         since_s = self._cells.links.failing_since_s(cell_id)

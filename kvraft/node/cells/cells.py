@@ -7,7 +7,7 @@ import contextvars
 import secrets
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence, Set
 from contextlib import suppress
 from typing import Protocol, TypeVar
 
@@ -187,6 +187,19 @@ class Cells:
             return read(self.state)
         return await Retries(self).run(lambda: RemoteRows(self, is_fresh=True).run(read))
 
+    async def read_available(self, read: Callable[[StateReader, Set[int]], T]) -> T:
+        """Like `read`, but does not wait for unavailable cells. `read` also receives the unavailable shards,
+        whose rows appear absent."""
+        if not self.is_sharded:
+            return read(self.state, frozenset())
+        rows = RemoteRows(self, is_fresh=True)
+        return await rows.run(lambda state: read(state, rows.unavailable), is_optional=True)
+
+    async def probe(self, cell_id: int) -> int | None:
+        """Returns a cell's current revision, or None if it is unavailable (`optional`)."""
+        response = await self.optional(cell_id, lambda: self.read_rows(cell_id, ReadRowsRequest()))
+        return None if response is None else response.revision
+
     async def read_home(self, row_keys: list[bytes]) -> ReadRowsResponse:
         """Reads rows of cell 0, and its revision, linearizably. Raises RequestError."""
         return await Retries(self).run(lambda: self.read_rows(0, ReadRowsRequest(keys=row_keys)))
@@ -245,6 +258,9 @@ class Cells:
             self.endpoint.describe() if cell_id == self.cell_id else self.links.describe(cell_id)
         )
         return response.status
+
+    async def optional(self, cell_id: int, attempt: Callable[[], Awaitable[T]]) -> T | None:
+        return await self.breaker.optional(cell_id, attempt)
 
     async def moment(self) -> StateView:
         return await self._node.moment()

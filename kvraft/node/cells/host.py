@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol, TypeVar
 
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
@@ -14,6 +14,8 @@ from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.node.refusals import request_error
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
+
+T = TypeVar("T")
 
 
 class Host(Protocol):
@@ -44,6 +46,11 @@ class Host(Protocol):
 
     async def describe(self, cell_id: int) -> CellStatus:
         """Returns a cell's status."""
+        ...
+
+    async def optional(self, cell_id: int, attempt: Callable[[], Awaitable[T]]) -> T | None:
+        """Retries a read of a cell for under a second. Returns None if it has not succeeded by then, and at
+        once if the cell is known to be failing. Raises RequestError only if this node is stopping."""
         ...
 
     async def moment(self) -> StateView:

@@ -3,11 +3,15 @@
 The read runs against a reader that notes each row that it lacks and reports it as absent. Those rows are
 fetched, one call for each cell, and the read runs again until it lacks nothing. Rows of different cells or
 rounds are not from one revision.
+
+An optional read does not fail on an unavailable cell. The rows of its shards stay absent, and the read finds
+those shards in `unavailable`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
 from typing import TypeVar
 
 from kvraft.api.errors import RequestError
@@ -38,9 +42,12 @@ class RemoteRows:
         self._missing_ranges: dict[_Range, int] = {}
         self.used: dict[bytes, bytes] = {}
         """The fetched rows that the last run has read."""
+        self.unavailable: set[int] = set()
+        """The shards, or HOME, that the last optional read needed and could not reach."""
 
-    async def run(self, read: Callable[[StateReader], T]) -> T:
+    async def run(self, read: Callable[[StateReader], T], *, is_optional: bool = False) -> T:
         """Returns the result of the first run that lacks nothing. Raises RequestError, or what it raises."""
+        self.unavailable = set()
         for _ in range(ROUNDS_MAX):
             self._missing_keys, self._missing_ranges, self.used = {}, {}, {}
             try:
@@ -51,7 +58,13 @@ class RemoteRows:
             else:
                 if not self._missing_keys and not self._missing_ranges:
                     return result
-            await self._fetch()
+            missing = ReadRowsRequest(keys=self._missing_keys)
+            for (start, end, reverse), limit in self._missing_ranges.items():
+                missing.ranges.add(start=start, end=end, reverse=reverse, limit=limit)
+            if is_optional:
+                await asyncio.gather(*(self._try_fetch(*each) for each in self._by_cell(missing).items()))
+            else:
+                await self._fetch(missing)
         raise RequestError.of(Reason.OVERLOADED, "the request reads too much from other cells")
 
     def _is_local(self, key: bytes) -> bool:
@@ -61,6 +74,8 @@ class RemoteRows:
     def get(self, key: bytes) -> bytes | None:
         if self._is_local(key):
             return self._host.state.get(key)
+        if shards.location(key) in self.unavailable:
+            return None
         if key not in self._rows:
             self._missing_keys[key] = None
         elif (row := self._rows[key]) is not None:
@@ -74,6 +89,8 @@ class RemoteRows:
         if self._is_local(start):
             yield from self._host.state.scan(start, end, reverse=reverse)
             return
+        if shards.location(start) in self.unavailable:
+            return
         wanted = start, end or b"", reverse
         page = self._pages.get(wanted)
         for row in () if page is None else page.rows:
@@ -83,17 +100,28 @@ class RemoteRows:
             limit = _FIRST_LIMIT if page is None else _LIMIT_FACTOR * len(page.rows)
             self._missing_ranges[wanted] = min(limit, _LIMIT_MAX)
 
-    async def _fetch(self) -> None:
+    def _by_cell(self, missing: ReadRowsRequest) -> dict[int, ReadRowsRequest]:
         owners, requests = [*self._host.shard_map().owners, 0], dict[int, ReadRowsRequest]()
 
         def request_for(key: bytes) -> ReadRowsRequest:
             return requests.setdefault(owners[shards.location(key) or 0], ReadRowsRequest())
 
-        for key in self._missing_keys:
+        for key in missing.keys:
             request_for(key).keys.append(key)
-        for (start, end, reverse), limit in self._missing_ranges.items():
-            request_for(start).ranges.add(start=start, end=end, reverse=reverse, limit=limit)
-        for cell_id, request in requests.items():
+        for each in missing.ranges:
+            request_for(each.start).ranges.append(each)
+        return requests
+
+    async def _try_fetch(self, cell_id: int, missing: ReadRowsRequest) -> None:
+        async def attempt() -> bool:
+            await self._fetch(missing)
+            return True
+
+        if not await self._host.optional(cell_id, attempt):
+            self.unavailable.update(shard or 0 for shard in _locations(missing))
+
+    async def _fetch(self, missing: ReadRowsRequest) -> None:
+        for cell_id, request in self._by_cell(missing).items():
             response = await self._host.read_rows(cell_id, request)
             self._rows.update(
                 (row.key, row.value if row.HasField("value") else None) for row in response.rows
@@ -102,11 +130,14 @@ class RemoteRows:
                 self._pages[wanted.start, wanted.end, wanted.reverse] = page
 
 
+def _locations(request: ReadRowsRequest) -> Iterable[int | None]:
+    return map(shards.location, (*request.keys, *(each.start for each in request.ranges)))
+
+
 def serve(state: StateReader, request: ReadRowsRequest) -> ReadRowsResponse:
     """Reads the rows of a request from a fresh state. Raises RequestError unless the cell serves them all."""
     table, response, bytes_left = state.get(shards.TABLE), ReadRowsResponse(), RESPONSE_BYTES_MAX
-    for key in (*request.keys, *(each.start for each in request.ranges)):
-        shard = shards.location(key)
+    for shard in _locations(request):
         if table is None or (shard is not None and table[shard] not in shards.SERVED):
             raise RequestError.of(Reason.SHARD_MOVED)
     for key in request.keys:
