@@ -13,5 +13,5 @@ leading       runs the leader's tasks
 mover         drives moves
 courier       delivers the cross-shard outbox
 holds         pauses all cells for a backup
-replicator    sends the shared data of cell 0 to the other cells, and ends orphaned sessions
+replicator    sends shared data and revocations to the other cells, and ends orphaned sessions
 """

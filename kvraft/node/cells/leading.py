@@ -20,6 +20,8 @@ from kvraft.node.cells.local_node import LocalNode
 LOOK_S = 0.25
 IDLE_S, LEASES_S, MEMBERS_S = 0.5, 0.5, 2.0
 _RETRY_S_MIN, _RETRY_S_MAX = 0.02, 1.0
+_REVOCATION_RETRY_S_MAX = 0.1
+"""A cell that returns accepts revoked tokens until the next attempt."""
 _LOGGED_S = 10.0
 
 _log = structlog.get_logger(__name__)
@@ -68,6 +70,11 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
         tasks[f"delivering to cell {cell_id}"] = partial(
             _repeat, cells, Courier(cells, cell_id).deliver, None
         )
+        if cell_id != cells.cell_id:
+            send = replicator.Revocations(cells, cell_id).send
+            tasks[f"sending revocations to cell {cell_id}"] = partial(
+                _repeat, cells, send, None, retry_s_max=_REVOCATION_RETRY_S_MAX
+            )
         if cells.cell_id == 0:
             update = partial(replicator.update_members, cells, cell_id)
             tasks[f"listing the members of cell {cell_id}"] = partial(_repeat, cells, update, MEMBERS_S)
@@ -77,7 +84,9 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
     return tasks
 
 
-async def _repeat(cells: Cells, step: Step, interval_s: float | None, name: str) -> None:
+async def _repeat(
+    cells: Cells, step: Step, interval_s: float | None, name: str, *, retry_s_max: float = _RETRY_S_MAX
+) -> None:
     """Takes steps. Without `interval_s`, an idle task waits for a change of the cell's state."""
     retry_s, logged_s = _RETRY_S_MIN, -_LOGGED_S
     while True:
@@ -89,7 +98,7 @@ async def _repeat(cells: Cells, step: Step, interval_s: float | None, name: str)
                 logged_s = cells.now_s()
                 _log.warning("a cell task keeps failing", task=name, error=str(error))
             # Frozen shards wait for this task, so only a failure that persists slows it down.
-            await asyncio.sleep(_RETRY_S_MIN if cells.has_frozen_shards else retry_s)
+            await asyncio.sleep(_RETRY_S_MIN if cells.has_frozen_shards else min(retry_s, retry_s_max))
             retry_s = min(2 * retry_s, _RETRY_S_MAX)
             continue
         if has_more:

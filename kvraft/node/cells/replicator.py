@@ -1,4 +1,4 @@
-"""Keeps the other cells up to date with cell 0, on the leaders."""
+"""The leaders' tasks that keep shared data up to date in every cell."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from kvraft.machine.users.core import keys
 from kvraft.node.cells.host import Host, apply
 from kvraft.storage.interfaces import StateReader
 
-REVOCATIONS_MAX = 1_000
+REVOCATIONS_MAX = 200
+"""Sent in one command. A new logout waits for at most one such command."""
 LEASES_MAX = 5_000
 """Looked up in one poll."""
 KEYS_AT_ONCE = 500
@@ -38,10 +39,6 @@ class Replicator:
         self._host = host
         self._cell_id = cell_id
         self._version = self._auth_revision = self._notice_revision = 0
-        self._revoked_from = keys.REVOCATION_INDEX
-        """The revocations before this index key have been sent."""
-        self._sent: set[tuple[bytes, bytes]] = set()
-        """And these later ones, from a millisecond in which more could be recorded."""
 
     async def replicate(self) -> bool:
         """Returns whether there was anything to send. Raises RequestError."""
@@ -49,26 +46,54 @@ class Replicator:
         shard_map, auth_revision = directory.read(state), copies.auth_revision(state)
         if auth_revision != self._auth_revision:
             commands.append(auth_copy(state))
-        indexed = state.scan(self._revoked_from, prefix_end(keys.REVOCATION_INDEX))
-        records = ((key, state.get(keys.REVOCATION + key[-_DIGEST_BYTES:]) or b"") for key, _ in indexed)
-        revoked = list(islice((each for each in records if each not in self._sent), REVOCATIONS_MAX))
-        if revoked:
-            rows = [StateRow(key=key[-_DIGEST_BYTES:], value=row) for key, row in revoked]
-            commands.append(CellCommand(merge_revocations={"rows": rows}))
         if (notice := residue.notice(state)).revision != self._notice_revision:
             commands.append(CellCommand(copy_erasure_notice=notice))
         if shard_map.version != self._version:
             commands.append(CellCommand(copy_map=shard_map))
         if not commands:
             return False
-        now_key = keys.REVOCATION_INDEX + read_memory(state)[1].to_bytes(8)
         await apply(self._host, self._cell_id, *commands)
         self._version, self._auth_revision = shard_map.version, auth_revision
         self._notice_revision = notice.revision
-        if revoked:
-            self._revoked_from = min(now_key, revoked[-1][0][:-_DIGEST_BYTES])
-            self._sent = {each for each in (*self._sent, *revoked) if each[0] >= self._revoked_from}
         return True
+
+
+class Revocations:
+    """Sends a cell's revocation records to one other cell, newest first. A new leader sends all again.
+
+    They bypass the outbox, so neither a hold nor an outage of a third cell delays them. Records received from
+    other cells are sent too, in case their origin fails. That ends, because merging a known record writes
+    nothing."""
+
+    def __init__(self, host: Host, cell_id: int) -> None:
+        self._host = host
+        self._cell_id = cell_id
+        self._start = keys.REVOCATION_INDEX
+        """The index key from which records may have been written since the last command."""
+        self._sent: dict[bytes, bytes] = {}
+        """The records from there on that have been sent, by index key."""
+        self._backlog: list[tuple[bytes, bytes]] = []
+        """The earlier ranges of the index that have not been sent, newest first."""
+
+    async def send(self) -> bool:
+        """Returns whether there was anything to send. Raises RequestError."""
+        state, records, backlog = self._host.state, dict[bytes, bytes](), []
+        for start, end in ((self._start, prefix_end(keys.REVOCATION_INDEX)), *self._backlog):
+            for key, _ in state.scan(start, end, reverse=True):
+                if len(records) == REVOCATIONS_MAX:
+                    backlog.append((start, key + b"\0"))
+                    break
+                row = state.get(keys.REVOCATION + key[-_DIGEST_BYTES:])
+                if row is not None and row != self._sent.get(key):
+                    records[key] = row
+        if records:
+            now_key = keys.REVOCATION_INDEX + read_memory(state)[1].to_bytes(8)
+            rows = [StateRow(key=key[-_DIGEST_BYTES:], value=row) for key, row in records.items()]
+            await apply(self._host, self._cell_id, CellCommand(merge_revocations={"rows": rows}))
+            self._start = now_key
+            self._sent = {key: row for key, row in (self._sent | records).items() if key >= now_key}
+        self._backlog = backlog
+        return bool(records)
 
 
 class EarlierKeys:
