@@ -10,7 +10,7 @@ import pytest
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.internal.v1.row_pb2 import RevocationRow
-from kvraft.machine.users import revocations
+from kvraft.machine.users.auth import revocations
 from kvraft.node.cells import holds, host, replicator
 from tests.sim.cells.site import CELLS, Site, on_three_cells
 

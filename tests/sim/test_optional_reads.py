@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.rows import find_user
+from kvraft.machine.users.core.rows import find_user
 from tests.sim.cells.site import CELLS, Site, on_three_cells
 
 
