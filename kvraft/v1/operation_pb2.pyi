@@ -52,6 +52,12 @@ PART_FIELD_NUMBER: _ClassVar[int]
 part: _descriptor.FieldDescriptor
 MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
 max_bytes: _descriptor.FieldDescriptor
+MAY_BE_EMPTY_FIELD_NUMBER: _ClassVar[int]
+may_be_empty: _descriptor.FieldDescriptor
+NEW_ID_FIELD_NUMBER: _ClassVar[int]
+new_id: _descriptor.FieldDescriptor
+ZERO_ERROR_FIELD_NUMBER: _ClassVar[int]
+zero_error: _descriptor.FieldDescriptor
 
 class Operation(_message.Message):
     __slots__ = ("owner", "resource", "access", "space", "since", "actor")

@@ -1,5 +1,4 @@
-"""A new write of user data takes what docs/internals/development.md shows, and no more: it is added to a copy
-of the tree, where it works, and taken back."""
+"""Applies the diff in docs/internals/development.md to a copy of the tree, and calls the new operation."""
 
 from __future__ import annotations
 
@@ -15,21 +14,27 @@ from tests.docs.blocks import ROOT, blocks_of
 
 PAGE = ROOT / "docs" / "internals" / "development.md"
 PATIENCE_S = 300.0
-PLACES = {"protos", "kvraft/machine", "kvraft/client"}
+SERVER_FILES_MAX = 4
 COVERING = (
     "tests/unit/api/test_operations.py",
     "tests/unit/machine/users/test_commands.py",
     "tests/unit/rpc/test_door.py",
+    "tests/unit/gateway/test_routes.py",
     "tests/unit/client/wire/test_method.py",
     "tests/unit/client/test_sync_parity.py",
 )
-"""Tests that find the new write in the contract and in the library."""
+"""Generic tests that discover the new operation in the protos, the routes and the library."""
 STORY = """
 import asyncio
+import json
 
 import kvraft
 from kvraft.client import Client
+from kvraft.gateway.calls import Shared
+from kvraft.gateway.rest import Rest
+from kvraft.proxy.backend import Backend
 from tests.fakes.one_node import one_node
+from tests.unit.gateway.test_rest import asked
 
 
 async def story():
@@ -40,6 +45,15 @@ async def story():
         assert await client.contacts.unblock_all("ann") == 2
         assert (await client.contacts.blocked("ann")).blocked == ()
 
+        await client.contacts.block("ann", "bob")
+        backend = Backend(served.endpoints, None, 60.0)
+        rest = Rest(Shared(backend), ())
+        status, body = await asked(rest, "/v1/users/ann/blocked:clear", "POST")
+        assert (status, json.loads(body)["unblocked"]) == (200, 1)
+        status, body = await asked(rest, f"/v1/users/{'a' * 65}/blocked:clear", "POST")
+        assert status == 400 and b"user_id has 65 bytes" in body
+        await backend.close()
+
 
 def test_it_works():
     assert kvraft.__file__.startswith(__file__.rpartition("/tests/")[0])
@@ -49,7 +63,7 @@ def test_it_works():
 
 @pytest.fixture
 def copy(tmp_path: Path) -> Path:
-    """The tree without what was made from it."""
+    """The source tree without generated code."""
     for folder in ("kvraft", "protos", "tests"):
         ignored = shutil.ignore_patterns("__pycache__", "*_pb2*")
         shutil.copytree(ROOT / folder, tmp_path / folder, ignore=ignored)
@@ -73,31 +87,26 @@ def run(copy: Path, *command: str, given: str = "") -> None:
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
-def texts(folder: Path) -> dict[Path, str]:
-    return {
-        path.relative_to(folder): path.read_text()
-        for place in PLACES
-        for path in (folder / place).rglob("*")
-        if path.suffix in (".py", ".proto")
-    }
+def example() -> str:
+    (diff,) = [block.code for block in blocks_of(PAGE) if block.language == "diff"]
+    return diff
+
+
+def test_a_new_write_takes_at_most_four_server_files() -> None:
+    changed = {line.removeprefix("+++ b/") for line in example().splitlines() if line.startswith("+++ ")}
+    server_files = {file for file in changed if not file.startswith("kvraft/client/")}
+    assert "kvraft/gateway/http.yaml" in server_files
+    assert len(server_files) <= SERVER_FILES_MAX
 
 
 @pytest.mark.slow
-def test_a_new_write_is_added_in_three_places_and_taken_back(copy: Path) -> None:
-    (diff,) = [block.code for block in blocks_of(PAGE) if block.language == "diff"]
-    changed = {line.removeprefix("+++ b/") for line in diff.splitlines() if line.startswith("+++ ")}
-    assert {place for place in PLACES for file in changed if file.startswith(place)} == PLACES
-    assert all(file.startswith(tuple(PLACES)) for file in changed)
-
-    before = texts(copy)
-    run(copy, "git", "apply", "-", given=diff)
+def test_the_new_write_works_through_the_library_and_rest(copy: Path) -> None:
+    run(copy, "git", "apply", "-", given=example())
     protos = sorted(str(path.relative_to(copy)) for path in copy.glob("protos/**/*.proto"))
     made = ("--python_out=.", "--pyi_out=.", "--grpc_python_out=.")
     run(copy, sys.executable, "-m", "grpc_tools.protoc", "-I", "protos", *made, *protos)
+    run(copy, sys.executable, "-m", "tests.docs.openapi_document")
     (copy / "tests" / "test_story.py").write_text(STORY)
     run(
         copy, sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/test_story.py", *COVERING
     )
-
-    run(copy, "git", "apply", "--reverse", "-", given=diff)
-    assert texts(copy) == before

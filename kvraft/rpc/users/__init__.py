@@ -1,6 +1,6 @@
 """The user data services: sessions, contacts, groups, messages, history, push, prekeys and administration.
 
-    request -> `*_requests` or `field_rules` validates it
+    request -> `field_rules` validates it from its proto, or with a `@validator` of `*_requests`
             -> `user_requests` converts it to a log command
             -> `kvraft.rpc.writes` adds the header to the state machine's response
 

@@ -12,6 +12,7 @@ from kvraft.rpc.rules import check_count, invalid, within
 from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_id, check_new_id
 from kvraft.rpc.users.edit_checks import check_different, check_timestamp
+from kvraft.rpc.users.field_rules import validator
 from kvraft.v1 import auth_pb2, operation_pb2
 
 NOTE_BYTES_MAX = 256
@@ -29,6 +30,7 @@ _RESOURCES = (
 )
 
 
+@validator(auth_pb2.UpdateRoleRequest)
 def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
     """Checks an UpdateRole."""
     role = request.role
@@ -45,6 +47,7 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
             raise within(f"role.grants[{position}]", error) from None
 
 
+@validator(auth_pb2.UpdatePrincipalRequest)
 def check_update_principal(request: auth_pb2.UpdatePrincipalRequest) -> None:
     """Checks an UpdatePrincipal."""
     _check_name("principal.name", request.principal.name)
@@ -54,6 +57,7 @@ def check_update_principal(request: auth_pb2.UpdatePrincipalRequest) -> None:
     check_different("principal.roles", request.principal.roles)
 
 
+@validator(auth_pb2.CreateTokenRequest)
 def check_create_token(request: auth_pb2.CreateTokenRequest) -> None:
     """Checks a CreateToken."""
     _check_name("principal", request.principal)
@@ -63,6 +67,7 @@ def check_create_token(request: auth_pb2.CreateTokenRequest) -> None:
     check_bytes("note", request.note, NOTE_BYTES_MAX)
 
 
+@validator(auth_pb2.UpdateIssuerRequest)
 def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
     """Checks an UpdateIssuer, and reduces its key set to the usable signing keys."""
     from kvraft.rpc import jwks, jwks_download  # they import the cryptography libraries

@@ -1,6 +1,7 @@
 cpdef check_user_id(field, user_id)
 cpdef check_device_id(field, device_id)
 cpdef check_group_id(field, group_id)
+cpdef check_message_id(field, message_id)
 cpdef check_id(field, str value, Py_ssize_t bytes_max)
 cpdef check_new_id(field, str value)
 cpdef check_bytes(field, value, Py_ssize_t bytes_max)

@@ -6,27 +6,40 @@ import unicodedata
 from collections.abc import Callable
 from contextvars import ContextVar
 
-from kvraft.api.limits import DEVICE_ID_BYTES_MAX, GROUP_ID_BYTES_MAX, USER_ID_BYTES_MAX
+from kvraft.api.limits import DEVICE_ID_BYTES_MAX, GROUP_ID_BYTES_MAX, MEDIA_ID_BYTES_MAX, USER_ID_BYTES_MAX
+from kvraft.api.media_uris import MEDIA_ID
 from kvraft.rpc.rules import invalid
 
+MESSAGE_ID_BYTES_MAX = 36
 IS_STORED = ContextVar[Callable[[str, str], bool]]("is_stored", default=lambda _field, _value: False)
 """Tells `check_new_id`, by field and value, which IDs are not new."""
 _CONTROLS = frozenset(map(chr, (*range(0x20), 0x7F)))
 
 
 def check_user_id(field: str, user_id: str) -> None:
-    """Raises RequestError unless this can be a user's id."""
+    """Raises RequestError unless this is a valid user ID."""
     check_id(field, user_id, USER_ID_BYTES_MAX)
 
 
 def check_device_id(field: str, device_id: str) -> None:
-    """Raises RequestError unless this can be a device's id."""
+    """Raises RequestError unless this is a valid device ID."""
     check_id(field, device_id, DEVICE_ID_BYTES_MAX)
 
 
 def check_group_id(field: str, group_id: str) -> None:
-    """Raises RequestError unless this can be a group's id."""
+    """Raises RequestError unless this is a valid group ID."""
     check_id(field, group_id, GROUP_ID_BYTES_MAX)
+
+
+def check_message_id(field: str, message_id: str) -> None:
+    """Raises RequestError unless this is a valid message ID."""
+    check_id(field, message_id, MESSAGE_ID_BYTES_MAX)
+
+
+def check_media_id(field: str, media_id: str) -> None:
+    """Raises RequestError unless this is a valid media ID."""
+    if not MEDIA_ID.fullmatch(media_id):
+        raise invalid(field, f"must be 1 to {MEDIA_ID_BYTES_MAX} ASCII letters, digits, `-` or `_`")
 
 
 def check_id(field: str, value: str, bytes_max: int) -> None:

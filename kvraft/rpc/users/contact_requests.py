@@ -6,6 +6,7 @@ from kvraft.machine.users.accounts import contacts
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users.checks import check_bytes, check_new_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_different, check_etag, check_mask, check_timestamp
+from kvraft.rpc.users.field_rules import check_fields, validator
 from kvraft.v1 import contact_pb2
 
 UPDATES_MAX = 500
@@ -13,12 +14,14 @@ DISPLAY_NAME_BYTES_MAX = 256
 DATA_BYTES_MAX = 4_096
 
 
+@validator(contact_pb2.UpdateContactRequest)
 def check_update_contact(request: contact_pb2.UpdateContactRequest) -> None:
     """Checks an UpdateContact."""
     check_user_id("user_id", request.user_id)
     _check_update("update", request.update)
 
 
+@validator(contact_pb2.BatchUpdateContactsRequest)
 def check_batch_update_contacts(request: contact_pb2.BatchUpdateContactsRequest) -> None:
     """Checks a BatchUpdateContacts."""
     check_user_id("user_id", request.user_id)
@@ -28,15 +31,12 @@ def check_batch_update_contacts(request: contact_pb2.BatchUpdateContactsRequest)
     check_different("updates", [update.contact.contact_id for update in request.updates])
 
 
+@validator(contact_pb2.BlockUserRequest)
 def check_block_user(request: contact_pb2.BlockUserRequest) -> None:
     """Checks a BlockUser."""
-    check_user_id("user_id", request.user_id)
-    check_user_id("blocked_id", request.blocked_id)
-    check_new_id("blocked_id", request.blocked_id)
+    check_fields(request)
     if request.blocked_id == request.user_id:
         raise invalid("blocked_id", "must differ from `user_id`; users cannot block themselves")
-    if request.scope not in contact_pb2.BlockScope.values():
-        raise invalid("scope", f"has unknown value {request.scope}")
 
 
 def _check_update(field: str, update: contact_pb2.ContactUpdate) -> None:

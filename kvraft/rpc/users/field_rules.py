@@ -1,86 +1,114 @@
-"""Checks that need not be written: what the contract says of the fields is enough.
+"""Request validation derived from the protos, and the registry of custom validators.
 
-That is so if each field of a request is an id, which its name tells, a text or data with `max_bytes`, an enum
-or a number.
+A request needs no validator if each field is an ID, which its name shows, a string or bytes with `max_bytes`,
+an enum or a number. `operation.proto` defines the field options. A oneof must be set, and only its set member
+is checked. Every check raises RequestError.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
-from typing import Any
+from functools import cache, partial
+from typing import Any, TypeVar
 
-from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from kvraft.rpc.rules import invalid
-from kvraft.rpc.users.checks import check_bytes, check_device_id, check_group_id, check_user_id
+from kvraft.rpc.users import checks
 from kvraft.v1 import operation_pb2
 
-Rule = Callable[[str, Any], None]
-"""Of the value of a field, after its name. Raises RequestError."""
+Check = Callable[[Any], None]
+"""Validates a request."""
+CheckT = TypeVar("CheckT", bound=Check)
+_Rule = Callable[[str, Any], None]
+"""Validates a field, given its name and value."""
+
+_USER_FIELDS = ("user_id", "contact_id", "blocked_id", "peer_id", "sender_id", "actor_id")
+_IDS: dict[str, _Rule] = {
+    **dict.fromkeys(_USER_FIELDS, checks.check_user_id),
+    "device_id": checks.check_device_id,
+    "group_id": checks.check_group_id,
+    "message_id": checks.check_message_id,
+    "media_id": checks.check_media_id,
+}
+_VALIDATORS: dict[type[Message], Check] = {}
 
 
 class MissingRuleError(Exception):
-    """A field may hold anything: it wants `max_bytes`, or its request a check of its own."""
+    """A field is unbounded: it needs `max_bytes`, or its request needs a validator."""
 
 
-def check_of(request: type[Message]) -> Callable[[Any], None]:
-    """Returns what checks requests of a type by the rules of their fields. Raises MissingRuleError."""
+def validator(*requests: type[Message]) -> Callable[[CheckT], CheckT]:
+    """Declares the custom validator of these request types. It replaces `check_fields`, and may call it."""
+
+    def declare(check: CheckT) -> CheckT:
+        for request in requests:
+            assert request not in _VALIDATORS, f"{request.__name__} has two validators"
+            _VALIDATORS[request] = check
+        return check
+
+    return declare
+
+
+def check_of(request: type[Message]) -> Check:
+    """Returns the custom validator of a request type, or else `check_fields`. Raises MissingRuleError."""
+    if request in _VALIDATORS:
+        return _VALIDATORS[request]
     descriptor: Any = request.DESCRIPTOR
-    rules = [
-        (field.name, rule)
-        for field in descriptor.fields
-        if field.name != "request_id" and (rule := _rule_of(field)) is not None
-    ]
+    for field in descriptor.fields:
+        is_unbounded = field.type in (field.TYPE_STRING, field.TYPE_BYTES, field.TYPE_MESSAGE)
+        if (is_unbounded or field.is_repeated) and field.name != "request_id" and _rule_of(field) is None:
+            raise MissingRuleError(f"{field.full_name} has no validation rule")
+    return check_fields
 
-    def check(request: Any) -> None:
-        for name, rule in rules:
+
+def check_fields(request: Any) -> None:
+    """Checks the fields that have a rule, in the order of their declaration."""
+    for name, oneof, rule in _rules(request.DESCRIPTOR):
+        if oneof is not None and (chosen := request.WhichOneof(oneof.name)) != name:
+            # A field with the `optional` label has a synthetic oneof, whose name starts with an underscore.
+            if chosen is None and not oneof.name.startswith("_"):
+                members = " or ".join(f"`{member.name}`" for member in oneof.fields)
+                raise invalid(oneof.name, f"is not set; set {members}")
+        elif rule is not None:
             rule(name, getattr(request, name))
 
-    return check
+
+@cache
+def _rules(descriptor: Any) -> list[tuple[str, Any, _Rule | None]]:
+    rules = [(field.name, field.containing_oneof, _rule_of(field)) for field in descriptor.fields]
+    return [(name, oneof, rule) for name, oneof, rule in rules if oneof or rule]
 
 
-def _rule_of(field: FieldDescriptor) -> Rule | None:
-    """Returns the rule of a field; None: whatever it can hold is allowed."""
+def _rule_of(field: Any) -> _Rule | None:
+    if field.is_repeated:
+        return None
+    options = field.GetOptions().Extensions
     if field.name in _IDS:
-        return _IDS[field.name]
-    bytes_max = _bytes_max(field.GetOptions())
-    if bytes_max:
-        return partial(_check_text, bytes_max)
+        return partial(
+            _check_id, _IDS[field.name], options[operation_pb2.may_be_empty], options[operation_pb2.new_id]
+        )
+    if bytes_max := options[operation_pb2.max_bytes]:
+        return lambda name, value: checks.check_bytes(name, value, bytes_max)
+    if problem := options[operation_pb2.zero_error]:
+        return partial(_check_not_zero, problem)
     if field.enum_type is not None:
         return partial(_check_enum, frozenset(field.enum_type.values_by_number))
-    if field.is_repeated or field.type in _UNBOUNDED:
-        raise MissingRuleError(f"{field.full_name} has no validation rule")
     return None
 
 
-def _bytes_max(options: Any) -> int:
-    bytes_max: int = options.Extensions[operation_pb2.max_bytes]
-    return bytes_max
+def _check_id(rule: _Rule, may_be_empty: bool, is_new: bool, field: str, value: str) -> None:
+    if value or not may_be_empty:
+        rule(field, value)
+    if is_new:
+        checks.check_new_id(field, value)
 
 
-def _check_text(bytes_max: int, field: str, value: str | bytes) -> None:
-    check_bytes(field, value, bytes_max)
+def _check_not_zero(problem: str, field: str, value: int) -> None:
+    if not value:
+        raise invalid(field, problem)
 
 
 def _check_enum(known: frozenset[int], field: str, value: int) -> None:
     if value not in known:
         raise invalid(field, f"has unknown value {value}")
-
-
-def _check_actor(field: str, user_id: str) -> None:
-    """Checks who asks; empty: the application."""
-    if user_id:
-        check_user_id(field, user_id)
-
-
-_IDS: dict[str, Rule] = {
-    "user_id": check_user_id,
-    "contact_id": check_user_id,
-    "blocked_id": check_user_id,
-    "actor_id": _check_actor,
-    "device_id": check_device_id,
-    "group_id": check_group_id,
-}
-_UNBOUNDED = (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES, FieldDescriptor.TYPE_MESSAGE)

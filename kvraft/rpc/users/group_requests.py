@@ -11,13 +11,15 @@ from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_group_id, check_new_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_different, check_etag, check_mask
-from kvraft.rpc.users.history_requests import check_retention
+from kvraft.rpc.users.field_rules import check_fields, validator
+from kvraft.rpc.users.settings_requests import check_retention
 from kvraft.v1 import group_pb2
 
 TITLE_BYTES_MAX = 256
 DATA_BYTES_MAX = 4_096
 
 
+@validator(group_pb2.CreateGroupRequest)
 def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
     """Checks a CreateGroup."""
     _check_group(request.group)
@@ -28,6 +30,7 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
         raise invalid("member_ids", "must not contain the owner, who is added automatically")
 
 
+@validator(group_pb2.UpdateGroupRequest)
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
     _check_group(request.group)
@@ -35,16 +38,16 @@ def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     if any(path in group_rows.OPTIONS for path in request.update_mask.paths):
         feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
     check_etag("etag", request.etag)
-    _check_actor(request.actor_id)
+    check_fields(request)
 
 
+@validator(group_pb2.AddGroupMembersRequest, group_pb2.RemoveGroupMembersRequest)
 def check_change_members(
     request: group_pb2.AddGroupMembersRequest | group_pb2.RemoveGroupMembersRequest,
 ) -> None:
     """Checks an AddGroupMembers or a RemoveGroupMembers."""
-    check_group_id("group_id", request.group_id)
+    check_fields(request)
     _check_user_ids("user_ids", request.user_ids, 1, MEMBERS_MAX)
-    _check_actor(request.actor_id)
 
 
 def _check_group(group: group_pb2.Group) -> None:
@@ -54,11 +57,6 @@ def _check_group(group: group_pb2.Group) -> None:
     if group.membership_events or group.HasField("history_retention"):
         feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
         check_retention("group.history_retention", group.history_retention)
-
-
-def _check_actor(actor_id: str) -> None:
-    if actor_id:
-        check_user_id("actor_id", actor_id)
 
 
 def _check_user_ids(field: str, user_ids: Sequence[str], at_least: int, at_most: int) -> None:

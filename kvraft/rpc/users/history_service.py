@@ -16,9 +16,8 @@ from kvraft.machine.users.history import conversations, history_rows
 from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import PAGE_BYTES_MAX, Page
-from kvraft.rpc.rules import invalid
 from kvraft.rpc.users.checks import check_user_id
-from kvraft.rpc.users.history_requests import check_conversation
+from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import history_pb2, settings_pb2
@@ -64,7 +63,7 @@ class HistoryServicer(UserService):
     async def GetConversation(
         self, request: history_pb2.GetConversationRequest, _context: Context
     ) -> history_pb2.GetConversationResponse:
-        check_conversation(request)
+        check_fields(request)
         await self._fresh(request.consistency, request.min_revision)
         return await self._read(partial(self._conversation, request))
 
@@ -88,9 +87,7 @@ class HistoryServicer(UserService):
     async def ListHistory(
         self, request: history_pb2.ListHistoryRequest, _context: Context
     ) -> history_pb2.ListHistoryResponse:
-        check_conversation(request)
-        if request.direction not in history_pb2.HistoryDirection.values():
-            raise invalid("direction", f"has unknown value {request.direction}")
+        check_fields(request)
         is_forward = request.direction == history_pb2.HISTORY_DIRECTION_FORWARD
         names = request.user_id, request.peer_id, request.group_id
         page = Page(request, "ListHistory", *names, str(is_forward))

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from typing import Any
 
-from kvraft.api import media_uris
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import AHEAD_MS_MAX, DAY_MS, MEDIA_BYTES_MAX, MEDIA_CHUNK_BYTES_MAX, MEDIA_ID_BYTES_MAX
+from kvraft.api.limits import AHEAD_MS_MAX, DAY_MS, MEDIA_BYTES_MAX, MEDIA_CHUNK_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.media import media, media_rows
 from kvraft.rpc.rules import check_count, check_most, invalid
 from kvraft.rpc.users.checks import check_bytes, check_user_id
+from kvraft.rpc.users.field_rules import check_fields, validator
 from kvraft.rpc.users.message_requests import MIME_TYPE_BYTES_MAX, SHA256_BYTES
 from kvraft.v1 import media_pb2
 
@@ -22,16 +20,9 @@ _MIME_TYPE = re.compile(r"[\w!#$&^.+-]+/[\w!#$&^.+-]+( *;[ -~]*)?", re.ASCII)
 _Update = media_pb2.UpdateUploadCommand
 
 
-def check_file(request: Any) -> None:
-    """Checks the `user_id` and `media_id` of a request."""
-    check_user_id("user_id", request.user_id)
-    if not media_uris.MEDIA_ID.fullmatch(request.media_id):
-        raise invalid("media_id", f"must be 1 to {MEDIA_ID_BYTES_MAX} ASCII letters, digits, `-` or `_`")
-
-
 def check_read(request: media_pb2.GetMediaRequest | media_pb2.DownloadMediaRequest) -> None:
     """Checks a GetMedia or DownloadMedia."""
-    check_file(request)
+    check_fields(request)
     if request.viewer_id:
         check_user_id("viewer_id", request.viewer_id)
 
@@ -52,7 +43,7 @@ def check_chunk(data: bytes) -> None:
 
 
 def _check_content(request: media_pb2.UploadMediaRequest | media_pb2.ReserveMediaCommand) -> None:
-    check_file(request)
+    check_fields(request)
     check_bytes("mime_type", request.mime_type, MIME_TYPE_BYTES_MAX)
     if not _MIME_TYPE.fullmatch(request.mime_type):
         raise invalid("mime_type", "must be a MIME type in printable ASCII, such as image/png")
@@ -66,6 +57,7 @@ def _check_length(field: str, value: bytes, size_bytes: int) -> None:
         raise invalid(field, f"has {len(value):,} bytes; it must have {size_bytes}")
 
 
+@validator(media_pb2.ReserveMediaCommand)
 def _check_reserve(command: media_pb2.ReserveMediaCommand) -> None:
     _check_content(command)
     _check_length("object_name", command.object_name, media_rows.NAME_BYTES)
@@ -73,30 +65,23 @@ def _check_reserve(command: media_pb2.ReserveMediaCommand) -> None:
     check_most("timeout_ms", command.timeout_ms, DURATION_MS_MAX)
 
 
+@validator(_Update)
 def _check_update(command: _Update) -> None:
-    check_file(command)
+    check_fields(command)
     if command.step not in (_Update.STEP_RENEW, _Update.STEP_COMMIT, _Update.STEP_ABORT):
         raise invalid("step", f"has unknown value {command.step}")
     check_most("timeout_ms", command.timeout_ms, DURATION_MS_MAX)
     check_most("lifetime_ms", command.lifetime_ms, DURATION_MS_MAX)
 
 
+@validator(media_pb2.BindMediaStoreCommand)
 def _check_bind(command: media_pb2.BindMediaStoreCommand) -> None:
     _check_length("store_id", command.store_id, media_rows.NAME_BYTES)
     _check_length("marker", command.marker, media_rows.NAME_BYTES)
 
 
+@validator(media_pb2.ForgetMediaCommand)
 def _check_forget(command: media_pb2.ForgetMediaCommand) -> None:
     check_count("entries", command.entries, media.FORGET_MAX)
     for entry in command.entries:
         _check_length("entries", entry, media_rows.GARBAGE_ENTRY_BYTES)
-
-
-CHECKS: dict[str, Callable[[Any], None]] = {
-    "delete_media": check_file,
-    "reserve_media": _check_reserve,
-    "update_upload": _check_update,
-    "bind_media_store": _check_bind,
-    "forget_media": _check_forget,
-}
-"""By the name of the command in `UserDataCommand`."""

@@ -1,7 +1,7 @@
 from kvraft.machine.plain cimport Outgoing, of_send_request
 from kvraft.machine.protowire cimport Writer, field_size
 from kvraft.rpc.users.checks cimport (
-    check_bytes, check_device_id, check_group_id, check_id, check_new_id, check_user_id
+    check_bytes, check_device_id, check_group_id, check_message_id, check_new_id, check_user_id
 )
 
 cpdef check_send(request)

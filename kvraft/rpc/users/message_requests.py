@@ -22,14 +22,14 @@ from kvraft.rpc.users.checks import (
     check_bytes,
     check_device_id,
     check_group_id,
-    check_id,
+    check_message_id,
     check_new_id,
     check_user_id,
 )
+from kvraft.rpc.users.field_rules import check_fields, validator
 from kvraft.rpc.users.receive_requests import SEQS_MAX, seconds
 from kvraft.v1 import message_pb2
 
-MESSAGE_ID_BYTES_MAX = 36
 CONVERSATION_ID_BYTES_MAX = 64
 COLLAPSE_KEY_BYTES_MAX = 64
 URI_BYTES_MAX = 2_048
@@ -46,6 +46,7 @@ _VIEWS = frozenset(message_pb2.SendView.values())
 _CONTENT_TYPES = frozenset(message_pb2.ContentType.values())
 
 
+@validator(message_pb2.SendMessageRequest)
 def check_stored_send(request: message_pb2.SendMessageRequest) -> None:
     """Checks a SendMessage whose message is stored."""
     check_send(request)
@@ -104,24 +105,10 @@ def _check_device_payloads(payloads: Sequence[message_pb2.DevicePayload], group_
         raise invalid("device_payloads", "names a device twice")
 
 
-def check_delete(request: message_pb2.DeleteMessageRequest | message_pb2.EditMessageRequest) -> None:
-    """Checks a DeleteMessage, or the same fields of an EditMessage."""
-    check_id("message_id", request.message_id, MESSAGE_ID_BYTES_MAX)
-    check_user_id("sender_id", request.sender_id)
-    if request.device_id:
-        check_device_id("device_id", request.device_id)
-    match request.WhichOneof("destination"):
-        case "user_id":
-            check_user_id("user_id", request.user_id)
-        case "group_id":
-            check_group_id("group_id", request.group_id)
-        case _:
-            raise invalid("destination", "is not set; set `user_id` or `group_id`")
-
-
+@validator(message_pb2.EditMessageRequest)
 def check_edit(request: message_pb2.EditMessageRequest) -> None:
     """Checks an EditMessage."""
-    check_delete(request)
+    check_fields(request)
     check_bytes("payload", request.payload, PAYLOAD_BYTES_MAX)
     _check_device_payloads(request.device_payloads, request.group_id)
 
@@ -193,7 +180,7 @@ def _check_message(message: message_pb2.Message) -> None:
 
 
 def _check_origin(message_id: str, sender_id: str, sender_device_id: str) -> None:
-    check_id("message.message_id", message_id, MESSAGE_ID_BYTES_MAX)
+    check_message_id("message.message_id", message_id)
     check_new_id("message.message_id", message_id)
     check_user_id("message.sender_id", sender_id)
     check_new_id("message.sender_id", sender_id)
@@ -244,6 +231,7 @@ def check_batch(request: message_pb2.BatchSendMessagesRequest) -> None:
     check_request_size("requests", request)
 
 
+@validator(message_pb2.AcknowledgeMessagesRequest)
 def check_acknowledge(request: message_pb2.AcknowledgeMessagesRequest) -> None:
     """Checks an AcknowledgeMessages."""
     check_gathered(request)
@@ -253,31 +241,19 @@ def check_acknowledge(request: message_pb2.AcknowledgeMessagesRequest) -> None:
 
 def check_gathered(request: message_pb2.AcknowledgeMessagesRequest) -> None:
     """Checks what a node has gathered from a receiver: as many as its window lets."""
-    check_queue(request)
+    check_fields(request)
     for position, nack in enumerate(request.nacks):
         seconds(f"nacks[{position}].delay", nack.delay, NACK_DELAY_S_MAX)
         check_bytes(f"nacks[{position}].reason", nack.reason, NACK_REASON_BYTES_MAX)
 
 
+@validator(message_pb2.RedriveDeadLettersRequest, message_pb2.DeleteDeadLettersRequest)
 def check_dead_letters(
     request: message_pb2.RedriveDeadLettersRequest | message_pb2.DeleteDeadLettersRequest,
 ) -> None:
     """Checks a RedriveDeadLetters or a DeleteDeadLetters."""
-    check_queue(request)
+    check_fields(request)
     _check_seqs("seqs", request.seqs)
-
-
-def check_queue(
-    request: message_pb2.GetQueueRequest
-    | message_pb2.PurgeQueueRequest
-    | message_pb2.AcknowledgeMessagesRequest
-    | message_pb2.ListDeadLettersRequest
-    | message_pb2.RedriveDeadLettersRequest
-    | message_pb2.DeleteDeadLettersRequest,
-) -> None:
-    """Checks a request that names a queue."""
-    check_user_id("user_id", request.user_id)
-    check_device_id("device_id", request.device_id)
 
 
 def _check_seqs(field: str, seqs: Sequence[int]) -> None:

@@ -25,7 +25,8 @@ from kvraft.rpc.context import Context
 from kvraft.rpc.continuation import BatchWriter
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users import ephemeral, message_responses, pulling
-from kvraft.rpc.users.message_requests import check_batch, check_queue, check_send
+from kvraft.rpc.users.field_rules import check_fields
+from kvraft.rpc.users.message_requests import check_batch, check_send
 from kvraft.rpc.users.message_responses import show_sent
 from kvraft.rpc.users.queue_pages import DeadLetterPage, QueuePage
 from kvraft.rpc.users.receive_service import ReceiveService
@@ -114,7 +115,7 @@ class MessageServicer(UserService):
     async def GetQueue(
         self, request: message_pb2.GetQueueRequest, _context: Context
     ) -> message_pb2.GetQueueResponse:
-        check_queue(request)
+        check_fields(request)
         user_id, device_id = request.user_id, request.device_id
         state = await self._fresh(request.consistency, request.min_revision)
         if not has_device(state, user_id, device_id):

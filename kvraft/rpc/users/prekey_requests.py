@@ -6,12 +6,14 @@ from kvraft.api.limits import DEVICES_MAX, PREKEY_ALGORITHMS_MAX, PREKEYS_MAX
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users.checks import check_bytes, check_device_id, check_id, check_new_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_different
+from kvraft.rpc.users.field_rules import validator
 from kvraft.v1 import prekey_pb2
 
 KEY_BYTES_MAX = 4_096
 ALGORITHM_BYTES_MAX = 32
 
 
+@validator(prekey_pb2.UploadPrekeysRequest)
 def check_upload_prekeys(request: prekey_pb2.UploadPrekeysRequest) -> None:
     """Checks an UploadPrekeys."""
     check_user_id("user_id", request.user_id)
@@ -25,6 +27,7 @@ def check_upload_prekeys(request: prekey_pb2.UploadPrekeysRequest) -> None:
     check_different("sets", [each.algorithm for each in request.sets])
 
 
+@validator(prekey_pb2.TakePrekeysRequest)
 def check_take_prekeys(request: prekey_pb2.TakePrekeysRequest) -> None:
     """Checks a TakePrekeys."""
     check_user_id("user_id", request.user_id)

@@ -6,12 +6,14 @@ from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX, PUSH_TOKEN_BYT
 from kvraft.rpc.rules import check_count, check_most, invalid
 from kvraft.rpc.users.checks import check_bytes, check_device_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_duration
+from kvraft.rpc.users.field_rules import validator
 from kvraft.rpc.users.receive_requests import PULL_WAIT_S_MAX
 from kvraft.v1 import push_pb2
 
 PROVIDER_BYTES_MAX = 32
 
 
+@validator(push_pb2.SetPushTokenRequest)
 def check_set_token(request: push_pb2.SetPushTokenRequest) -> None:
     """Checks a SetPushToken."""
     check_user_id("user_id", request.user_id)
@@ -22,6 +24,7 @@ def check_set_token(request: push_pb2.SetPushTokenRequest) -> None:
     check_bytes("token.token", request.token.token, PUSH_TOKEN_BYTES_MAX)
 
 
+@validator(push_pb2.LeasePushEntriesRequest)
 def check_lease(request: push_pb2.LeasePushEntriesRequest) -> None:
     """Checks a LeasePushEntries."""
     check_most("max_entries", request.max_entries, PUSH_ENTRIES_MAX)
@@ -30,6 +33,7 @@ def check_lease(request: push_pb2.LeasePushEntriesRequest) -> None:
     check_duration("wait", request.wait, 0, PULL_WAIT_S_MAX)
 
 
+@validator(push_pb2.AcknowledgePushEntriesRequest)
 def check_acknowledge(request: push_pb2.AcknowledgePushEntriesRequest) -> None:
     """Checks an AcknowledgePushEntries."""
     check_count("results", request.results, PUSH_ENTRIES_MAX)

@@ -21,7 +21,7 @@ from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
 from kvraft.rpc.users import message_responses
 from kvraft.rpc.users.checks import check_user_id
-from kvraft.rpc.users.message_requests import check_queue
+from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
@@ -86,7 +86,7 @@ class DeadLetterPage:
 
     def __init__(self, request: message_pb2.ListDeadLettersRequest) -> None:
         """Raises RequestError."""
-        check_queue(request)
+        check_fields(request)
         self._device = request.user_id, request.device_id
         self._page = Page(request, "ListDeadLetters", *self._device)
         if len(self._page.after) not in (0, _SEQ.size):

@@ -14,60 +14,13 @@ from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page, last_id
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.rpc.users.checks import (
-    check_bytes,
-    check_device_id,
-    check_new_id,
     check_user_id,
 )
 from kvraft.v1 import session_pb2
 
-LABEL_BYTES_MAX = 64
-GATEWAY_ADDRESS_BYTES_MAX = 255
-INFO_BYTES_MAX = 1_024
 WATCHED_USERS_MAX = 1_000
 PRESENCES_MAX = 100
 WATCHED_PRESENCES_MAX = 500
-
-
-def check_device(request: session_pb2.RemoveDeviceRequest | session_pb2.GetSessionRequest) -> None:
-    """Checks a request that names a device and says no more."""
-    check_user_id("user_id", request.user_id)
-    check_device_id("device_id", request.device_id)
-
-
-def check_register_device(request: session_pb2.RegisterDeviceRequest) -> None:
-    """Checks a RegisterDevice."""
-    check_user_id("user_id", request.user_id)
-    check_device_id("device_id", request.device_id)
-    check_new_id("user_id", request.user_id)
-    check_new_id("device_id", request.device_id)
-    check_bytes("label", request.label, LABEL_BYTES_MAX)
-
-
-def check_open_session(request: session_pb2.OpenSessionRequest) -> None:
-    """Checks an OpenSession."""
-    check_user_id("user_id", request.user_id)
-    check_device_id("device_id", request.device_id)
-    check_lease_id("lease_id", request.lease_id)
-    check_bytes("gateway_address", request.gateway_address, GATEWAY_ADDRESS_BYTES_MAX)
-    check_bytes("info", request.info, INFO_BYTES_MAX)
-    if request.mode not in session_pb2.OpenMode.values():
-        raise invalid("mode", f"has unknown value {request.mode}")
-
-
-def check_close_session(request: session_pb2.CloseSessionRequest) -> None:
-    """Checks a CloseSession."""
-    check_user_id("user_id", request.user_id)
-    check_device_id("device_id", request.device_id)
-    if not request.epoch:
-        raise invalid("epoch", "must not be 0")
-
-
-def check_revoke_sessions(request: session_pb2.RevokeSessionsRequest) -> None:
-    """Checks a RevokeSessions."""
-    check_user_id("user_id", request.user_id)
-    if request.device_id:
-        check_device_id("device_id", request.device_id)
 
 
 def check_presence(request: session_pb2.GetPresenceRequest) -> None:

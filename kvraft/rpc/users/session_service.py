@@ -19,8 +19,9 @@ from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.checks import check_user_id
+from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.presence_watch import PresenceWatch, presence_message
-from kvraft.rpc.users.session_requests import SessionPage, check_device, check_presence
+from kvraft.rpc.users.session_requests import SessionPage, check_presence
 from kvraft.rpc.users.session_watch import SessionWatch
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
@@ -56,7 +57,7 @@ class SessionServicer(UserService):
     async def GetSession(
         self, request: session_pb2.GetSessionRequest, _context: Context
     ) -> session_pb2.GetSessionResponse:
-        check_device(request)
+        check_fields(request)
         state = await self._fresh(request.consistency, request.min_revision)
         session = sessions.find(state, request.user_id, request.device_id)
         if session is None:

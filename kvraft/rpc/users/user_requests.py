@@ -21,16 +21,15 @@ from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, invalid, number, within
-from kvraft.rpc.users import (
+from kvraft.rpc.users import (  # noqa: F401 - importing a module registers its validators
     auth_requests,
     contact_requests,
     group_requests,
-    history_requests,
     media_requests,
     message_requests,
     prekey_requests,
     push_requests,
-    session_requests,
+    settings_requests,
     stored_ids,
 )
 from kvraft.rpc.users.checks import IS_STORED
@@ -38,44 +37,8 @@ from kvraft.rpc.users.field_rules import check_of
 from kvraft.rpc.users.message_responses import show_sent
 from kvraft.v1 import message_pb2, user_data_pb2
 
-_OWN_CHECKS: dict[str, Callable[[Any], None]] = {
-    "register_device": session_requests.check_register_device,
-    "open_session": session_requests.check_open_session,
-    "close_session": session_requests.check_close_session,
-    "revoke_sessions": session_requests.check_revoke_sessions,
-    "upload_prekeys": prekey_requests.check_upload_prekeys,
-    "take_prekeys": prekey_requests.check_take_prekeys,
-    "update_contact": contact_requests.check_update_contact,
-    "batch_update_contacts": contact_requests.check_batch_update_contacts,
-    "block_user": contact_requests.check_block_user,
-    "create_group": group_requests.check_create_group,
-    "update_group": group_requests.check_update_group,
-    "add_group_members": group_requests.check_change_members,
-    "remove_group_members": group_requests.check_change_members,
-    "send_message": message_requests.check_stored_send,
-    "acknowledge_messages": message_requests.check_acknowledge,
-    "redrive_dead_letters": message_requests.check_dead_letters,
-    "delete_dead_letters": message_requests.check_dead_letters,
-    "edit_message": message_requests.check_edit,
-    "delete_message": message_requests.check_delete,
-    "mark_read": history_requests.check_mark_read,
-    "update_user_settings": history_requests.check_update_settings,
-    "set_push_token": push_requests.check_set_token,
-    "lease_push_entries": push_requests.check_lease,
-    "acknowledge_push_entries": push_requests.check_acknowledge,
-    "update_role": auth_requests.check_update_role,
-    "update_principal": auth_requests.check_update_principal,
-    "create_token": auth_requests.check_create_token,
-    "update_issuer": auth_requests.check_update_issuer,
-    **media_requests.CHECKS,
-}
-"""Of requests with more rules than the contract states."""
-
-_CHECKS = {
-    kind: _OWN_CHECKS.get(kind) or check_of(request)
-    for kind, request in carried(user_data_pb2.UserDataCommand).items()
-}
-"""By the name of the command in `UserDataCommand`: raises RequestError unless the request keeps the rules."""
+_CHECKS = {kind: check_of(request) for kind, request in carried(user_data_pb2.UserDataCommand).items()}
+"""The validator of each command, by its field name in `UserDataCommand`."""
 
 _OPERATIONS = operations()
 

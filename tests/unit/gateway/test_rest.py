@@ -25,12 +25,12 @@ class Broken:
         raise RuntimeError(SECRET)
 
 
-async def asked(rest: Rest, path: str) -> tuple[int, bytes]:
+async def asked(rest: Rest, path: str, method: str = "GET") -> tuple[int, bytes]:
     """Status and body of an answer."""
     sent: list[Any] = []
     scope = {
         "type": "http",
-        "method": "GET",
+        "method": method,
         "path": path,
         "raw_path": path.encode(),
         "query_string": b"",

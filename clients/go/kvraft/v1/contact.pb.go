@@ -1434,11 +1434,11 @@ const file_kvraft_v1_contact_proto_rawDesc = "" +
 	"\vdeleted_ids\x18\x03 \x03(\tR\n" +
 	"deletedIds\x12&\n" +
 	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\x12#\n" +
-	"\rsync_revision\x18\x05 \x01(\x04R\fsyncRevision\"\xac\x01\n" +
+	"\rsync_revision\x18\x05 \x01(\x04R\fsyncRevision\"\xb2\x01\n" +
 	"\x10BlockUserRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12#\n" +
 	"\n" +
-	"blocked_id\x18\x02 \x01(\tR\tblockedId\x12+\n" +
+	"blocked_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01R\tblockedId\x12+\n" +
 	"\x05scope\x18\x03 \x01(\x0e2\x15.kvraft.v1.BlockScopeR\x05scope\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"F\n" +

@@ -1569,51 +1569,51 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"m\n" +
 	"\x10GetGroupResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n" +
-	"\x05group\x18\x02 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\xdd\x01\n" +
+	"\x05group\x18\x02 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\xe3\x01\n" +
 	"\x12UpdateGroupRequest\x12&\n" +
 	"\x05group\x18\x01 \x01(\v2\x10.kvraft.v1.GroupR\x05group\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
 	"updateMask\x12\x12\n" +
-	"\x04etag\x18\x03 \x01(\tR\x04etag\x12\x19\n" +
-	"\bactor_id\x18\x04 \x01(\tR\aactorId\x123\n" +
+	"\x04etag\x18\x03 \x01(\tR\x04etag\x12\x1f\n" +
+	"\bactor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01R\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x05 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"p\n" +
 	"\x13UpdateGroupResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n" +
-	"\x05group\x18\x02 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\x99\x01\n" +
+	"\x05group\x18\x02 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\x9f\x01\n" +
 	"\x12DeleteGroupRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x18\n" +
-	"\x04etag\x18\x02 \x01(\tB\x04\xb0\xbb\x18\x14R\x04etag\x12\x19\n" +
-	"\bactor_id\x18\x03 \x01(\tR\aactorId\x123\n" +
+	"\x04etag\x18\x02 \x01(\tB\x04\xb0\xbb\x18\x14R\x04etag\x12\x1f\n" +
+	"\bactor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"b\n" +
 	"\x13DeleteGroupResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\x9e\x01\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xa4\x01\n" +
 	"\x16AddGroupMembersRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12\x19\n" +
-	"\bactor_id\x18\x03 \x01(\tR\aactorId\x123\n" +
+	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12\x1f\n" +
+	"\bactor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x8a\x01\n" +
 	"\x17AddGroupMembersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x14\n" +
 	"\x05added\x18\x02 \x01(\rR\x05added\x12&\n" +
-	"\x05group\x18\x03 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\xa1\x01\n" +
+	"\x05group\x18\x03 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\xa7\x01\n" +
 	"\x19RemoveGroupMembersRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12\x19\n" +
-	"\bactor_id\x18\x03 \x01(\tR\aactorId\x123\n" +
+	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12\x1f\n" +
+	"\bactor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"i\n" +
 	"\x1aRemoveGroupMembersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\aremoved\x18\x02 \x01(\rR\aremoved\"\xc9\x01\n" +
+	"\aremoved\x18\x02 \x01(\rR\aremoved\"\xcf\x01\n" +
 	"\x19SetGroupMemberRoleRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12(\n" +
-	"\x04role\x18\x03 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12\x19\n" +
-	"\bactor_id\x18\x04 \x01(\tR\aactorId\x123\n" +
+	"\x04role\x18\x03 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12\x1f\n" +
+	"\bactor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01R\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x05 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"O\n" +
 	"\x1aSetGroupMemberRoleResponse\x121\n" +

@@ -6440,12 +6440,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bmetadata\x18\x04 \x03(\v2\".kvraft.v1.SendError.MetadataEntryR\bmetadata\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe2\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe8\x02\n" +
 	"\x12EditMessageRequest\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
-	"\tsender_id\x18\x02 \x01(\tR\bsenderId\x12\x1b\n" +
-	"\tdevice_id\x18\x03 \x01(\tR\bdeviceId\x12\x19\n" +
+	"\tsender_id\x18\x02 \x01(\tR\bsenderId\x12!\n" +
+	"\tdevice_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x12\x19\n" +
 	"\auser_id\x18\x04 \x01(\tH\x00R\x06userId\x12\x1b\n" +
 	"\bgroup_id\x18\x05 \x01(\tH\x00R\agroupId\x12\x1a\n" +
 	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x18\n" +
@@ -6456,12 +6456,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vdestination\"\x81\x01\n" +
 	"\x13EditMessageResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
-	"\tedit_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\"\x87\x02\n" +
+	"\tedit_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\"\x8d\x02\n" +
 	"\x14DeleteMessageRequest\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
-	"\tsender_id\x18\x02 \x01(\tR\bsenderId\x12\x1b\n" +
-	"\tdevice_id\x18\x03 \x01(\tR\bdeviceId\x12\x19\n" +
+	"\tsender_id\x18\x02 \x01(\tR\bsenderId\x12!\n" +
+	"\tdevice_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x12\x19\n" +
 	"\auser_id\x18\x04 \x01(\tH\x00R\x06userId\x12\x1b\n" +
 	"\bgroup_id\x18\x05 \x01(\tH\x00R\agroupId\x12\x1a\n" +
 	"\brevision\x18\x06 \x01(\x04R\brevision\x123\n" +
@@ -6653,13 +6653,13 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"h\n" +
 	"\x19DeleteDeadLettersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\rR\adeleted\"\x9a\x02\n" +
+	"\adeleted\x18\x02 \x01(\rR\adeleted\"\xd6\x02\n" +
 	"\x0fMarkReadRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
-	"\bgroup_id\x18\x03 \x01(\tH\x00R\agroupId\x12)\n" +
-	"\x10through_revision\x18\x04 \x01(\x04R\x0fthroughRevision\x12\x1b\n" +
-	"\tdevice_id\x18\x05 \x01(\tR\bdeviceId\x12)\n" +
+	"\bgroup_id\x18\x03 \x01(\tH\x00R\agroupId\x12_\n" +
+	"\x10through_revision\x18\x04 \x01(\x04B4ʻ\x180is 0; give the revision of the last message readR\x0fthroughRevision\x12!\n" +
+	"\tdevice_id\x18\x05 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x12)\n" +
 	"\x10suppress_receipt\x18\x06 \x01(\bR\x0fsuppressReceipt\x123\n" +
 	"\n" +
 	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestIdB\x0e\n" +

@@ -330,6 +330,30 @@ var file_kvraft_v1_operation_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "varint,50102,opt,name=max_bytes",
 		Filename:      "kvraft/v1/operation.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*bool)(nil),
+		Field:         50103,
+		Name:          "kvraft.v1.may_be_empty",
+		Tag:           "varint,50103,opt,name=may_be_empty",
+		Filename:      "kvraft/v1/operation.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*bool)(nil),
+		Field:         50104,
+		Name:          "kvraft.v1.new_id",
+		Tag:           "varint,50104,opt,name=new_id",
+		Filename:      "kvraft/v1/operation.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*string)(nil),
+		Field:         50105,
+		Name:          "kvraft.v1.zero_error",
+		Tag:           "bytes,50105,opt,name=zero_error",
+		Filename:      "kvraft/v1/operation.proto",
+	},
 }
 
 // Extension fields to descriptorpb.MethodOptions.
@@ -351,6 +375,19 @@ var (
 	//
 	// optional uint32 max_bytes = 50102;
 	E_MaxBytes = &file_kvraft_v1_operation_proto_extTypes[2]
+	// Whether an ID field may be empty.
+	//
+	// optional bool may_be_empty = 50103;
+	E_MayBeEmpty = &file_kvraft_v1_operation_proto_extTypes[3]
+	// Whether the request may introduce the ID in this field. A new ID must not contain invisible
+	// characters.
+	//
+	// optional bool new_id = 50104;
+	E_NewId = &file_kvraft_v1_operation_proto_extTypes[4]
+	// If set, the number in this field must not be 0. The error is the field's name and this text.
+	//
+	// optional string zero_error = 50105;
+	E_ZeroError = &file_kvraft_v1_operation_proto_extTypes[5]
 )
 
 var File_kvraft_v1_operation_proto protoreflect.FileDescriptor
@@ -385,7 +422,12 @@ const file_kvraft_v1_operation_proto_rawDesc = "" +
 	"\vSPACE_FREES\x10\x02:T\n" +
 	"\toperation\x12\x1e.google.protobuf.MethodOptions\x18\xb5\x87\x03 \x01(\v2\x14.kvraft.v1.OperationR\toperation:I\n" +
 	"\x04part\x12\x1d.google.protobuf.FieldOptions\x18\xb5\x87\x03 \x01(\v2\x14.kvraft.v1.OperationR\x04part:<\n" +
-	"\tmax_bytes\x12\x1d.google.protobuf.FieldOptions\x18\xb6\x87\x03 \x01(\rR\bmaxBytesB3\n" +
+	"\tmax_bytes\x12\x1d.google.protobuf.FieldOptions\x18\xb6\x87\x03 \x01(\rR\bmaxBytes:A\n" +
+	"\fmay_be_empty\x12\x1d.google.protobuf.FieldOptions\x18\xb7\x87\x03 \x01(\bR\n" +
+	"mayBeEmpty:6\n" +
+	"\x06new_id\x12\x1d.google.protobuf.FieldOptions\x18\xb8\x87\x03 \x01(\bR\x05newId:>\n" +
+	"\n" +
+	"zero_error\x12\x1d.google.protobuf.FieldOptions\x18\xb9\x87\x03 \x01(\tR\tzeroErrorB3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (
@@ -411,19 +453,22 @@ var file_kvraft_v1_operation_proto_goTypes = []any{
 	(*descriptorpb.FieldOptions)(nil),  // 5: google.protobuf.FieldOptions
 }
 var file_kvraft_v1_operation_proto_depIdxs = []int32{
-	0, // 0: kvraft.v1.Operation.resource:type_name -> kvraft.v1.Resource
-	1, // 1: kvraft.v1.Operation.access:type_name -> kvraft.v1.Access
-	2, // 2: kvraft.v1.Operation.space:type_name -> kvraft.v1.Space
-	4, // 3: kvraft.v1.operation:extendee -> google.protobuf.MethodOptions
-	5, // 4: kvraft.v1.part:extendee -> google.protobuf.FieldOptions
-	5, // 5: kvraft.v1.max_bytes:extendee -> google.protobuf.FieldOptions
-	3, // 6: kvraft.v1.operation:type_name -> kvraft.v1.Operation
-	3, // 7: kvraft.v1.part:type_name -> kvraft.v1.Operation
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	6, // [6:8] is the sub-list for extension type_name
-	3, // [3:6] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	0,  // 0: kvraft.v1.Operation.resource:type_name -> kvraft.v1.Resource
+	1,  // 1: kvraft.v1.Operation.access:type_name -> kvraft.v1.Access
+	2,  // 2: kvraft.v1.Operation.space:type_name -> kvraft.v1.Space
+	4,  // 3: kvraft.v1.operation:extendee -> google.protobuf.MethodOptions
+	5,  // 4: kvraft.v1.part:extendee -> google.protobuf.FieldOptions
+	5,  // 5: kvraft.v1.max_bytes:extendee -> google.protobuf.FieldOptions
+	5,  // 6: kvraft.v1.may_be_empty:extendee -> google.protobuf.FieldOptions
+	5,  // 7: kvraft.v1.new_id:extendee -> google.protobuf.FieldOptions
+	5,  // 8: kvraft.v1.zero_error:extendee -> google.protobuf.FieldOptions
+	3,  // 9: kvraft.v1.operation:type_name -> kvraft.v1.Operation
+	3,  // 10: kvraft.v1.part:type_name -> kvraft.v1.Operation
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	9,  // [9:11] is the sub-list for extension type_name
+	3,  // [3:9] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_operation_proto_init() }
@@ -438,7 +483,7 @@ func file_kvraft_v1_operation_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_operation_proto_rawDesc), len(file_kvraft_v1_operation_proto_rawDesc)),
 			NumEnums:      3,
 			NumMessages:   1,
-			NumExtensions: 3,
+			NumExtensions: 6,
 			NumServices:   0,
 		},
 		GoTypes:           file_kvraft_v1_operation_proto_goTypes,

@@ -2008,11 +2008,11 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\blease_id\x18\x04 \x01(\x04R\aleaseId\x12'\n" +
 	"\x0fgateway_address\x18\x05 \x01(\tR\x0egatewayAddress\x12\x12\n" +
 	"\x04info\x18\x06 \x01(\fR\x04info\x127\n" +
-	"\topen_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bopenTime\"\x98\x01\n" +
-	"\x15RegisterDeviceRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x14\n" +
-	"\x05label\x18\x03 \x01(\tR\x05label\x123\n" +
+	"\topen_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bopenTime\"\xaa\x01\n" +
+	"\x15RegisterDeviceRequest\x12\x1d\n" +
+	"\auser_id\x18\x01 \x01(\tB\x04\xc0\xbb\x18\x01R\x06userId\x12!\n" +
+	"\tdevice_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01R\bdeviceId\x12\x1a\n" +
+	"\x05label\x18\x03 \x01(\tB\x04\xb0\xbb\x18@R\x05label\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xc0\x01\n" +
 	"\x16RegisterDeviceResponse\x121\n" +
@@ -2038,32 +2038,32 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\x14RemoveDeviceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fpurged_messages\x18\x02 \x01(\rR\x0epurgedMessages\x12.\n" +
-	"\x13device_set_revision\x18\x03 \x01(\x04R\x11deviceSetRevision\"\x80\x02\n" +
+	"\x13device_set_revision\x18\x03 \x01(\x04R\x11deviceSetRevision\"\xa1\x02\n" +
 	"\x12OpenSessionRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
-	"\blease_id\x18\x03 \x01(\x04R\aleaseId\x12'\n" +
-	"\x0fgateway_address\x18\x04 \x01(\tR\x0egatewayAddress\x12'\n" +
-	"\x04mode\x18\x05 \x01(\x0e2\x13.kvraft.v1.OpenModeR\x04mode\x12\x12\n" +
-	"\x04info\x18\x06 \x01(\fR\x04info\x123\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12,\n" +
+	"\blease_id\x18\x03 \x01(\x04B\x11ʻ\x18\rmust not be 0R\aleaseId\x12.\n" +
+	"\x0fgateway_address\x18\x04 \x01(\tB\x05\xb0\xbb\x18\xff\x01R\x0egatewayAddress\x12'\n" +
+	"\x04mode\x18\x05 \x01(\x0e2\x13.kvraft.v1.OpenModeR\x04mode\x12\x19\n" +
+	"\x04info\x18\x06 \x01(\fB\x05\xb0\xbb\x18\x80\bR\x04info\x123\n" +
 	"\n" +
 	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x9d\x01\n" +
 	"\x13OpenSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12,\n" +
 	"\asession\x18\x02 \x01(\v2\x12.kvraft.v1.SessionR\asession\x12%\n" +
-	"\x0ereplaced_epoch\x18\x03 \x01(\x04R\rreplacedEpoch\"\x96\x01\n" +
+	"\x0ereplaced_epoch\x18\x03 \x01(\x04R\rreplacedEpoch\"\xa9\x01\n" +
 	"\x13CloseSessionRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x123\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12'\n" +
+	"\x05epoch\x18\x03 \x01(\x04B\x11ʻ\x18\rmust not be 0R\x05epoch\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"a\n" +
 	"\x14CloseSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x16\n" +
-	"\x06closed\x18\x02 \x01(\bR\x06closed\"\x82\x01\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\x88\x01\n" +
 	"\x15RevokeSessionsRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12!\n" +
+	"\tdevice_id\x18\x02 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xb1\x01\n" +
 	"\x16RevokeSessionsResponse\x121\n" +

@@ -8,8 +8,8 @@ import pytest
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
-from kvraft.rpc.users import checks, contact_requests, group_requests, message_requests, session_requests
-from kvraft.rpc.users.field_rules import check_of
+from kvraft.rpc.users import checks, contact_requests, group_requests, message_requests
+from kvraft.rpc.users.field_rules import check_fields, check_of
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2
 
 UNSEEN = [
@@ -53,8 +53,8 @@ def test_every_script_and_emoji_may_be_an_id(value: str) -> None:
 BAD = "e\x9b31mve\u202e"
 Check = Callable[[Message], None]
 NEW: list[tuple[Callable[..., None], Message]] = [
-    (session_requests.check_register_device, session_pb2.RegisterDeviceRequest(user_id=BAD, device_id="d")),
-    (session_requests.check_register_device, session_pb2.RegisterDeviceRequest(user_id="u", device_id=BAD)),
+    (check_fields, session_pb2.RegisterDeviceRequest(user_id=BAD, device_id="d")),
+    (check_fields, session_pb2.RegisterDeviceRequest(user_id="u", device_id=BAD)),
     (contact_requests.check_block_user, contact_pb2.BlockUserRequest(user_id="u", blocked_id=BAD)),
     (
         contact_requests.check_update_contact,
@@ -85,5 +85,5 @@ def test_where_ids_come_into_being(check: Callable[..., None], request_: Message
 
 
 def test_what_is_stored_can_be_read_and_removed() -> None:
-    session_requests.check_device(session_pb2.RemoveDeviceRequest(user_id=BAD, device_id=BAD))
+    check_fields(session_pb2.RemoveDeviceRequest(user_id=BAD, device_id=BAD))
     check_of(contact_pb2.UnblockUserRequest)(contact_pb2.UnblockUserRequest(user_id="u", blocked_id=BAD))

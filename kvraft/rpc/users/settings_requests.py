@@ -1,0 +1,29 @@
+"""Validation of user settings and history retention. Each check raises RequestError."""
+
+from __future__ import annotations
+
+from kvraft.api.limits import HISTORY_AGE_MS_MAX, HISTORY_MESSAGES_MAX
+from kvraft.machine.users.accounts import settings
+from kvraft.rpc.rules import check_most, invalid
+from kvraft.rpc.users.checks import check_user_id
+from kvraft.rpc.users.edit_checks import check_duration, check_mask
+from kvraft.rpc.users.field_rules import validator
+from kvraft.v1 import common_pb2, settings_pb2
+
+
+@validator(settings_pb2.UpdateUserSettingsRequest)
+def check_update_settings(request: settings_pb2.UpdateUserSettingsRequest) -> None:
+    """Checks an UpdateUserSettings."""
+    check_user_id("user_id", request.user_id)
+    check_mask("update_mask", request.update_mask, settings.FIELDS)
+    check_retention("settings.history_retention", request.settings.history_retention)
+    visibility = request.settings.presence_visibility
+    if visibility not in settings_pb2.PresenceVisibility.values():
+        raise invalid("settings.presence_visibility", f"has unknown value {visibility}")
+
+
+def check_retention(field: str, retention: common_pb2.Retention) -> None:
+    """Checks the retention of a user or group."""
+    if retention.HasField("max_age"):
+        check_duration(f"{field}.max_age", retention.max_age, 1, HISTORY_AGE_MS_MAX // 1_000)
+    check_most(f"{field}.max_messages", retention.max_messages, HISTORY_MESSAGES_MAX)
