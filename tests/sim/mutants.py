@@ -11,11 +11,11 @@ the clients do not.
 from __future__ import annotations
 
 import multiprocessing
-import struct
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -70,6 +70,7 @@ from tests.sim.simulation import Kind, Result, kind_of, run
 Patch = pytest.MonkeyPatch
 SEEDS_MAX = 200
 CLIENTS_SEEDS_MAX = 40
+NODE_SOURCE = Path(__file__).parents[2] / "kvraft"
 
 
 @dataclass(frozen=True, slots=True)
@@ -618,13 +619,18 @@ CHECKERS = {
 
 
 def checker_of(result: Result) -> str:
-    """Where the failure was raised: one of the checkers, or the node itself by its own asserts."""
-    # The last one: a number of a command that nobody has checked, for which no row has room.
-    assert isinstance(result.failure, AssertionError | StorageError | struct.error), result.failure
-    assert result.failure is not None
-    file = traceback.extract_tb(result.failure.__traceback__)[-1].filename.rsplit("/", 1)[-1]
-    assert file != "mutants.py", "the mutant itself fails"
-    return CHECKERS.get(file, f"the node ({file})")
+    """Returns what detected the bug: a checker, or the node by crashing. Any other failure is a fault of the
+    mutant or the simulator, and is raised."""
+    failure = result.failure
+    assert failure is not None
+    file = Path(traceback.extract_tb(failure.__traceback__)[-1].filename)
+    if file.is_relative_to(NODE_SOURCE):
+        # These errors mean that a patch no longer matches the code that calls it.
+        if not isinstance(failure, TypeError | AttributeError):
+            return f"the node ({file.name})"
+    elif isinstance(failure, AssertionError | StorageError) and not file.name.endswith("mutants.py"):
+        return CHECKERS.get(file.name, f"the node ({file.name})")
+    raise failure
 
 
 def main(names: list[str]) -> int:

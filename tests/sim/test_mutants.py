@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
+from kvraft.raft import membership
+from kvraft.raft.state import State
 from tests.sim.__main__ import shortened
-from tests.sim.mutants import MUTANTS, hunt
-from tests.sim.simulation import HEALED_S, REST_S, run
+from tests.sim.mutants import MUTANTS, Mutant, checker_of, hunt
+from tests.sim.simulation import HEALED_S, REST_S, Result, run
 
 QUICK = {
     "read confirmed by a follower that was spared": "laws of Raft",
@@ -26,6 +30,18 @@ def test_a_known_bug_is_found(name: str) -> None:
     catch = hunt(mutant, only_clients=False, seeds_max=30)
     assert catch is not None
     assert catch.checker == QUICK[name], catch
+
+
+def test_any_crash_of_the_node_counts_as_a_catch() -> None:
+    with pytest.raises(KeyError) as crash:
+        membership.has_caught_up(None, SimpleNamespace(progress={}), 5)
+    assert checker_of(Result(1, failure=crash.value)) == "the node (membership.py)"
+
+
+def test_a_patch_that_no_longer_fits_is_not_a_catch() -> None:
+    stale = Mutant("stale", lambda patch: patch.setattr(State, "send", lambda: None))
+    with pytest.raises(TypeError):
+        hunt(stale, only_clients=True, seeds_max=1)
 
 
 @pytest.mark.slow
