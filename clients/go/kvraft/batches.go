@@ -206,7 +206,7 @@ func (q *batches) take(response *kvraftv1.PipelineResponse) *Error {
 	}
 	q.drop(b)
 	if len(response.Results)+len(response.Values) != len(b.calls) {
-		b.fail(&Error{Reason: Internal, Code: codes.Internal, Message: "the response does not match its batch"})
+		b.fail(newError(Internal, codes.Internal, "the response does not match its batch"))
 		return nil
 	}
 	var left []*call

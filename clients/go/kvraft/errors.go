@@ -32,7 +32,7 @@ const Closed Reason = "CLOSED"
 const DeadlineExceeded Reason = "DEADLINE_EXCEEDED"
 
 // Error describes a failed call. errors.Is matches its Reason, and the context's error if that ended the
-// call.
+// call. Error values are comparable.
 type Error struct {
 	// Reason is one of this package's constants, or a reason added by a newer server.
 	Reason Reason
@@ -45,11 +45,16 @@ type Error struct {
 	Message string
 	// RetryAfter is the server's suggested delay before a retry, or 0 if there is none.
 	RetryAfter time.Duration
-	// Metadata holds the server's details, such as "missing_devices" and "extra_devices" with DeviceListStale.
-	Metadata map[string]string
+	// Details provides the field Metadata. It is never nil in an error that this package returns.
+	*Details
 
 	cause    error
 	isUnread bool // the node refused a stream before reading any of it
+}
+
+// newError returns the error of a call that was not applied.
+func newError(reason Reason, code codes.Code, message string) *Error {
+	return &Error{Reason: reason, Code: code, Message: message, Details: detailsOf(nil)}
 }
 
 // Error returns the message, reason and outcome.
@@ -74,12 +79,12 @@ func (e *Error) GRPCStatus() *status.Status { return status.New(e.Code, e.Messag
 // been applied.
 func failed(err error, address string, sent bool) *Error {
 	said := status.Convert(err)
-	found := &Error{Code: said.Code(), Message: address + ": " + said.Message()}
+	found := newError("", said.Code(), address+": "+said.Message())
 	for _, detail := range said.Details() {
 		switch detail := detail.(type) {
 		case *errdetails.ErrorInfo:
 			if detail.Domain == "kvraft" {
-				found.Reason, found.Metadata = Reason(detail.Reason), detail.Metadata
+				found.Reason, found.Details = Reason(detail.Reason), detailsOf(detail.Metadata)
 				found.MaybeApplied = detail.Metadata["applied"] != "no"
 				_, found.isUnread = detail.Metadata["unread"]
 			}
@@ -110,13 +115,15 @@ func broken(err error, address string) *Error {
 
 // told returns the error that a stream has told of one of the things it carries.
 func told(code int32, reason, message string, maybeApplied bool) *Error {
-	return &Error{Code: codes.Code(code), Reason: Reason(reason), Message: message, MaybeApplied: maybeApplied}
+	found := newError(Reason(reason), codes.Code(code), message)
+	found.MaybeApplied = maybeApplied
+	return found
 }
 
 func ofBatch(e *kvraftv1.PipelineError) *Error {
 	found := told(e.Code, e.Reason, e.Message, e.MaybeApplied)
 	found.RetryAfter = time.Duration(e.RetryAfterMs) * time.Millisecond
-	found.Metadata = e.Metadata
+	found.Details = detailsOf(e.Metadata)
 	return found
 }
 
@@ -129,7 +136,7 @@ func (e *Error) repeats() bool {
 // late returns the error of a call whose time is up, or that was cancelled. `last` is what went wrong before
 // it, or nil.
 func late(ctx context.Context, last *Error, maybeApplied bool) *Error {
-	found := &Error{Reason: DeadlineExceeded, Code: codes.DeadlineExceeded, Message: "timed out waiting for a response"}
+	found := newError(DeadlineExceeded, codes.DeadlineExceeded, "timed out waiting for a response")
 	if errors.Is(ctx.Err(), context.Canceled) {
 		found.Code, found.Message = codes.Canceled, "the call was cancelled"
 	}

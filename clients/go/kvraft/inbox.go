@@ -201,16 +201,13 @@ func (i *inbox) end(err error) {
 	}
 	delete(i.all.open, i.id)
 	if i.err = err; err == nil {
-		i.err = &Error{
-			Reason: SessionClosed, Code: codes.Aborted, Message: "the receiver is closed; the message will be redelivered",
-		}
+		i.err = newError(SessionClosed, codes.Aborted, "the receiver is closed; the message will be redelivered")
 	}
 	for _, m := range i.messages {
 		if m.state == acknowledged {
-			m.end(&Error{
-				Reason: OutcomeUnknown, Code: codes.Unavailable, MaybeApplied: true,
-				Message: "the receiver closed before the acknowledgement was confirmed",
-			})
+			unknown := newError(OutcomeUnknown, codes.Unavailable, "the receiver closed before the acknowledgement was confirmed")
+			unknown.MaybeApplied = true
+			m.end(unknown)
 		}
 	}
 	close(i.left)

@@ -3,6 +3,7 @@ package kvraft
 import (
 	"context"
 	"errors"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -85,6 +86,29 @@ func TestAnErrorIsItsReasonAndWhatEndedIt(t *testing.T) {
 	}
 	if !strings.Contains(err.Error(), "may have been applied") {
 		t.Error(err)
+	}
+}
+
+func TestEqualFailuresCompareEqual(t *testing.T) {
+	stale := func(devices string) Error {
+		metadata := map[string]string{"extra_devices": devices}
+		return *ofBatch(&kvraftv1.PipelineError{Reason: string(DeviceListStale), Metadata: metadata})
+	}
+	first := stale("phone")
+	runtime.GC()
+	counts := map[Error]int{first: 1}
+	counts[stale("phone")]++
+	counts[stale("laptop")]++
+	if len(counts) != 2 || counts[first] != 2 || first.Metadata["extra_devices"] != "phone" {
+		t.Error(counts)
+	}
+}
+
+func TestAnErrorFromTheClientItselfHasEmptyMetadata(t *testing.T) {
+	for _, err := range []*Error{late(context.Background(), nil, false), failed(errors.New("reset"), "node", true)} {
+		if len(err.Metadata) != 0 {
+			t.Error(err.Metadata)
+		}
 	}
 }
 

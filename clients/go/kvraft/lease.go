@@ -76,7 +76,7 @@ func (l *Lease) left() time.Duration {
 }
 
 func leaseLost(message string) *Error {
-	return &Error{Reason: LeaseLost, Code: codes.Aborted, Message: message}
+	return newError(LeaseLost, codes.Aborted, message)
 }
 
 func (l *Lease) end(err error) {

@@ -246,7 +246,7 @@ func (n *nodes) find(ctx context.Context) (*node, *Error) {
 	if err := rejection.Load(); err != nil {
 		return nil, err
 	}
-	return nil, &Error{Reason: NoLeader, Code: codes.Unavailable, Message: "no endpoint reported a leader"}
+	return nil, newError(NoLeader, codes.Unavailable, "no endpoint reported a leader")
 }
 
 // probe returns the leader according to one node, once an election in progress is over.

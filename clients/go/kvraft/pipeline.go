@@ -41,7 +41,7 @@ func newPipeline(nodes *nodes) *pipeline {
 // do returns when a call is answered, or its time is up.
 func (p *pipeline) do(ctx context.Context, c *call) error {
 	if len(c.command) > commandBytesMax {
-		return &Error{Reason: MessageTooLarge, Code: codes.ResourceExhausted, Message: "the request exceeds the limit of 4 MiB"}
+		return newError(MessageTooLarge, codes.ResourceExhausted, "the request exceeds the limit of 4 MiB")
 	}
 	p.begin.Do(func() { go p.run() })
 	p.mu.Lock()
@@ -101,7 +101,7 @@ func (p *pipeline) close() {
 }
 
 func closed() *Error {
-	return &Error{Reason: Closed, Code: codes.Canceled, Message: "the client is closed"}
+	return newError(Closed, codes.Canceled, "the client is closed")
 }
 
 func (p *pipeline) look() {

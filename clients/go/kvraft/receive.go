@@ -126,7 +126,7 @@ func (i *inbox) next(ctx context.Context, lease *Lease) (*Message, error) {
 	}
 	for {
 		if lease != nil && lease.Err() != nil {
-			return nil, &Error{Reason: SessionExpired, Code: codes.Aborted, Message: "the session's lease was lost"}
+			return nil, newError(SessionExpired, codes.Aborted, "the session's lease was lost")
 		}
 		if message, err := i.first(); message != nil || err != nil {
 			return message, err
