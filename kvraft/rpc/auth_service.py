@@ -11,6 +11,7 @@ from kvraft.rpc.authority import Authority
 from kvraft.rpc.callers import credentials_of
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.old_clients import resolve_placeholder
 from kvraft.rpc.rights import Rights
 from kvraft.v1 import auth_pb2
 
@@ -35,6 +36,7 @@ class AuthServicer:
             response.roles.extend(judgement.roles)
             response.grants.extend(judgement.grants)
         if request.HasField("can") and self._authority.is_enabled:
+            resolve_placeholder(request.can)
             response.can = isinstance(judgement, Rights) and judgement.includes(request.can)
         if judgement.expire_ms:
             response.expire_time.FromMilliseconds(judgement.expire_ms)

@@ -33,6 +33,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import UNREAD, Reason
 from kvraft.node import levels
+from kvraft.rpc import old_clients
 from kvraft.rpc.callers import Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
 from kvraft.rpc.context import CallerContext, Context, UnaryContext
@@ -236,6 +237,7 @@ class Gate(grpc.GenericRpcHandler):
 
     def _unary(self, operation: Operation, behavior: Behavior, decode: Decode, encode: Encode) -> Behavior:
         may_wait = operation == _PULL
+        is_adapted = operation.name in old_clients.ADAPTED_RPCS
 
         async def serve(_: object, context: Context) -> bytes:
             call = await self._called(context, operation)
@@ -262,6 +264,8 @@ class Gate(grpc.GenericRpcHandler):
                 response.ClearField("kv")
             if call.is_end_user:
                 redact(response, context)
+            if is_adapted:
+                old_clients.adapt(response, context)
             answer = encode(response)
             if len(answer) > CARRIED_ANSWER_BYTES and not call.hold(_charge(answer, context)):
                 raise not_kept(call, reads_only=not operation.changes_state)

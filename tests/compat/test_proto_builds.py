@@ -27,7 +27,8 @@ for name, expected in json.load(sys.stdin).items():
 """
 
 
-def _released_files(version: str) -> dict[str, FileDescriptorProto]:
+def released_files(version: str) -> dict[str, FileDescriptorProto]:
+    """Returns the public proto files of a release by name."""
     image = FileDescriptorSet.FromString(gzip.decompress((FROZEN / version / "protos.binpb.gz").read_bytes()))
     return {file.name: file for file in image.file if file.name.startswith("kvraft/v1/")}
 
@@ -40,7 +41,7 @@ def _required(name: str, files: dict[str, FileDescriptorProto]) -> set[str]:
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_the_file_list_of_a_release_generates_all_its_names(version: str, tmp_path: Path) -> None:
-    files = _released_files(version)
+    files = released_files(version)
     outputs = [f"--python_out={tmp_path}", f"--grpc_python_out={tmp_path}"]
     subprocess.run(
         [sys.executable, "-m", "grpc_tools.protoc", "-Iprotos", *outputs, *files], cwd=ROOT, check=True
@@ -59,7 +60,7 @@ def test_the_file_list_of_a_release_generates_all_its_names(version: str, tmp_pa
 @pytest.mark.parametrize("version", VERSIONS)
 def test_no_file_of_a_release_requires_another_file_than_before(version: str) -> None:
     """A build may list only the services that it uses, with their imports."""
-    released = _released_files(version)
+    released = released_files(version)
     current = {file.name: FileDescriptorProto.FromString(file.serialized_pb) for file in contract()}
     added = {name: _required(name, current) - _required(name, released) for name in released}
     assert {name: files for name, files in added.items() if files} == {}

@@ -15,11 +15,14 @@ from kvraft.client.wire.token import Headers, ShownToken
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.tls.files import TlsError
 from kvraft.tls.files import TlsFiles as TlsFiles  # noqa: PLC0414 - `kvraft.client` exports it from here
+from kvraft.version import __version__
 
 _LOOK_INTERVAL_S = 2.0
 """How often the files are looked at, if there are calls."""
 
-CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
+CHANNEL_OPTIONS: tuple[tuple[str, int | str], ...] = (
+    # Tells nodes which enum values this library can decode.
+    ("grpc.primary_user_agent", f"kvraft-python/{__version__}"),
     # A proxy named in the environment would be asked even for 127.0.0.1.
     ("grpc.enable_http_proxy", 0),
     # Repeating is decided in `failover`, where it is known what may be repeated.

@@ -8,6 +8,7 @@ from kvraft.machine import features
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.rpc.kv_requests import check_range
+from kvraft.rpc.old_clients import resolve_placeholder
 from kvraft.rpc.rules import check_count, invalid, within
 from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_id, check_new_id
@@ -32,13 +33,14 @@ _RESOURCES = (
 
 @validator(auth_pb2.UpdateRoleRequest)
 def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
-    """Checks an UpdateRole."""
+    """Checks an UpdateRole, and resolves the placeholders of old clients."""
     role = request.role
     _check_name("role.name", role.name)
     if role.name in BUILT_IN:
         raise invalid("role.name", f"is {role.name}, a built-in role; choose another name")
     check_count("role.grants", role.grants, GRANTS_MAX)
     for position, grant in enumerate(role.grants):
+        resolve_placeholder(grant)
         if grant.resource == operation_pb2.RESOURCE_PUSH_FEED:
             feature_level.require(features.MESSENGER_OPTIONS, "a grant on the push feed")
         try:
