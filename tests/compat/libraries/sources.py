@@ -1,0 +1,49 @@
+"""The Go, Java and TypeScript sources of the releases, and helpers to run their toolchains."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.clients.languages import LANGUAGES
+from tests.compat.releases import COMMITS, ROOT
+
+VERSIONS = [version for version in COMMITS if version != "0.1.0"]
+"""The releases that have these libraries."""
+
+
+def require(language: str) -> Path:
+    """Returns the directory of the current library. Skips the test if its toolchain is not installed."""
+    if LANGUAGES[language].missing:
+        pytest.skip(LANGUAGES[language].missing)
+    return LANGUAGES[language].directory
+
+
+def extract(version: str, language: str, directory: Path) -> Path:
+    """Writes a release's library and `protos` into a directory, and returns the library's directory."""
+    library = require(language).relative_to(ROOT)
+    command = ["git", "archive", COMMITS[version], library, "protos"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode != 0:
+        pytest.skip(f"release {version} is not in the git history: run `git fetch --unshallow`")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    return directory / library
+
+
+def run(*command: str | Path, cwd: Path = ROOT, **environment: str) -> str:
+    """Returns the output of a command that must succeed."""
+    done = subprocess.run(
+        command, cwd=cwd, env=os.environ | environment, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def replace(file: Path, old: str, new: str) -> None:
+    """Edits a copy of a source file."""
+    text = file.read_text()
+    assert old in text, f"{file.name} no longer contains {old!r}"
+    file.write_text(text.replace(old, new))

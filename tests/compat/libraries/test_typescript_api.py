@@ -1,0 +1,133 @@
+"""tsc checks that the package's declarations can stand in for those of every release.
+
+A release's declarations are built against the current generated modules, whose contents buf checks. Only the
+names that each of these modules exports are checked here.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.clients.languages import LANGUAGES
+from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
+from tests.compat.test_proto_builds import released_files
+
+pytestmark = [pytest.mark.slow, pytest.mark.toolchain]
+
+INPUTS = {"Config", "Device", "TlsFiles", "WatchKeys"}
+"""Types that programs pass to the library. They receive all others from it."""
+PRELUDE = """
+import type * as Old from "./old/index.js";
+import type * as New from "./new/index.js";
+declare function value<T>(): T;
+// Methods as function properties, because tsc compares only their parameters strictly.
+type Strict<T> = { [K in keyof T]: T[K] extends (...args: infer A) => infer R ? (...args: A) => R : T[K] };
+// With the same alias on both sides, tsc would compare only its arguments.
+type Expanded<T> = { [K in keyof T]: T[K] };
+// Member and option names, because an optional one can be removed without affecting assignability.
+type Options<F> = F extends (...args: infer A) => unknown
+  ? { [I in keyof A]-?: keyof NonNullable<A[I]> }[number]
+  : never;
+type Names<T> = { [K in keyof T]-?: K | `${K & string}(${Options<T[K]> & string})` }[keyof T];
+type OldArguments = ConstructorParameters<typeof Old.Client>;
+const Client_constructor: ConstructorParameters<typeof New.Client> = value<OldArguments>();
+"""
+
+
+@pytest.fixture(scope="module")
+def package() -> Path:
+    directory = require("typescript")
+    LANGUAGES["typescript"].make()
+    return directory
+
+
+def _prepare(package: Path, version: str, directory: Path) -> None:
+    """Writes the declarations of a release to `old`, the current ones to `new`, and the checks."""
+    release = extract(version, "typescript", directory)
+    (directory / "node_modules").symlink_to(package / "node_modules")
+    (directory / "package.json").write_text(json.dumps({"type": "module"}))
+    shutil.copytree(package / "dist", directory / "new")
+    (release / "src" / "gen").symlink_to(directory / "new" / "gen")
+    options = [
+        "--noCheck",
+        "--emitDeclarationOnly",
+        "--allowJs",
+        "false",
+        "--checkJs",
+        "false",
+        "--outDir",
+        directory / "old",
+    ]
+    run(directory / "node_modules/.bin/tsc", "--project", release / "tsconfig.build.json", *options)
+    (directory / "old" / "gen").symlink_to(directory / "new" / "gen")
+    for file in [*directory.glob("old/*.d.ts"), *directory.glob("new/*.d.ts")]:
+        # A class with private members is compatible only with itself.
+        file.write_text(re.sub(r"(?m)^ *(#private;|private (?!constructor).*)\n", "", file.read_text()))
+    checks = [*_export_checks((directory / "old/index.d.ts").read_text()), *_generated_name_checks(version)]
+    (directory / "check.ts").write_text(PRELUDE + "\n".join(checks))
+    config = {
+        "extends": str(package / "tsconfig.json"),
+        "include": ["check.ts"],
+        "compilerOptions": {"noUnusedLocals": False},
+    }
+    (directory / "tsconfig.json").write_text(json.dumps(config))
+
+
+def _export_checks(index: str) -> Iterator[str]:
+    for is_type, names in re.findall(r"export (type )?\{(.*?)\}", index, re.DOTALL):
+        for is_own_type, name in re.findall(r"(type )?(\w+)", names):
+            source, target = ("Old", "New") if name in INPUTS or name == "Reason" else ("New", "Old")
+            yield f"const {name}_type: Strict<{target}.{name}> = value<Expanded<Strict<{source}.{name}>>>();"
+            yield f"const {name}_names: Names<New.{name}> = value<Names<Old.{name}>>();"
+            if not (is_type or is_own_type):
+                yield f"type {name}_value = typeof New.{name};"
+
+
+def _generated_name_checks(version: str) -> Iterator[str]:
+    for file in released_files(version).values():
+        module = f"{Path(file.name).stem}_pb"
+        yield f'import type * as {module} from "./new/gen/kvraft/v1/{module}.js";'
+        for each in (*file.message_type, *file.enum_type):
+            yield f"type {each.name}_export = [{module}.{each.name}, typeof {module}.{each.name}Schema];"
+
+
+def _breaks(directory: Path) -> dict[str, str]:
+    """Returns tsc's errors by the name of the failed check."""
+    command = [directory / "node_modules/.bin/tsc", "--pretty", "false"]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    lines = (directory / "check.ts").read_text().splitlines()
+    errors = re.findall(r"^check\.ts\((\d+),\d+\): (.*(?:\n .*)*)", done.stdout, re.MULTILINE)
+    assert errors or done.returncode == 0, done.stdout + done.stderr
+    return {lines[int(number) - 1].split()[1].rstrip(":"): error for number, error in errors}
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_the_api_of_a_release_is_kept(package: Path, version: str, tmp_path: Path) -> None:
+    _prepare(package, version, tmp_path)
+    assert _breaks(tmp_path) == {}
+
+
+def test_breaks_are_detected(package: Path, tmp_path: Path) -> None:
+    _prepare(package, "0.3.0", tmp_path)
+    new = tmp_path / "new"
+    replace(new / "client.d.ts", "timeoutMs?:", "deadlineMs?:")
+    replace(new / "client.d.ts", "hold(ttlMs: number", "hold(ttlMs: 1000 | 2000")
+    replace(new / "errors.d.ts", "retryAfterMs: number;", "retryAfterMs: number | undefined;")
+    replace(new / "index.d.ts", "Revision, ", "")
+    replace(new / "gen/kvraft/v1/history_pb.d.ts", 'export * from "./message_pb.js";', "")
+    assert set(_breaks(tmp_path)) == {
+        "Config_names",
+        "Client_type",
+        "KvraftError_type",
+        "Revision_type",
+        "Revision_names",
+        "MarkReadRequest_export",
+        "MarkReadResponse_export",
+    }
