@@ -171,6 +171,11 @@ sim-cells: SEEDS = 1..500
 sim-cells: install ## Run the simulator of a sharded cluster: SEEDS=1..500 for a range, SEED=7 to trace one run
 	@$(BIN)/python -m tests.sim.cells $(or $(SEED),$(SEEDS))
 
+.PHONY: sim-differential
+sim-differential: SEEDS = 1..500
+sim-differential: install ## Compare one cell with three: SEEDS=1..500 for a range, SEED=7 to trace one run, LEVEL=2 for a feature level
+	@$(BIN)/python -m tests.sim.differential $(or $(SEED),$(SEEDS)) $(LEVEL)
+
 .PHONY: mutants
 mutants: install ## Inject known bugs and check that the simulator detects each
 	@$(BIN)/python -m tests.sim.mutants

@@ -56,6 +56,7 @@ def _outcomes(budget_s: float) -> Iterator[Outcome]:
     yield _repeat("vulnerabilities", 0, lambda _: ["pip_audit", "--skip-editable"])
     yield _repeat("known bugs", 0, lambda _: ["tests.sim.mutants"])
     yield _repeat("simulated cells", 0, lambda seed: ["tests.sim.cells", f"{seed}..{seed + 499}"])
+    yield _repeat("differential test", 0, lambda seed: ["tests.sim.differential", f"{seed}..{seed + 499}"])
     yield _repeat("crash points", 0, lambda _: ["tests.crashpoints"])
     yield _repeat("power cuts", 0, lambda _: ["tests.powerloss"])
     yield _repeat("restore drill", 0, lambda _: ["tests.cluster.restore_drill"])

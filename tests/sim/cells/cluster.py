@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from kvraft.api import errors
 from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
+from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer
 from kvraft.machine.work import ENDLESS
@@ -55,17 +56,21 @@ class Rows(PlainState):
         self.rows = None
 
 
-def apply_entry(machine: Machine, data: bytes, term: int) -> Answer:
+def apply_entry(machine: Machine, data: bytes, term: int, level: int) -> Answer:
     """Applies an entry with one command."""
     machine.allowance = 2 * ENDLESS - 1  # so that it never pauses
-    (group,) = machine.apply(data, term)
+    (group,) = machine.apply(data, term, level)
     return group.answers[0]
 
 
 class World:
     """Everything in one run."""
 
-    def __init__(self, seed: int, show: Callable[[str], None] | None) -> None:
+    def __init__(
+        self, seed: int, show: Callable[[str], None] | None, *, cells: int = 0, level: int = features.LATEST
+    ) -> None:
+        """`cells`: how many, or 0 for 3 or 4. `level`: their feature level."""
+        self.level = level
         self.chance = chance = random.Random(seed)
         self.loop = asyncio.get_running_loop()
         self.show = show
@@ -80,7 +85,7 @@ class World:
         self.erasure_delay_ms = 2_000 if seed % 3 == 0 else DAY_MS
         self.observers = []
         """Each has `begin(cell, command)`, `write(key, row, previous)` and `end(answer)` for every entry."""
-        self.cells = [Cell(self, cell_id) for cell_id in range(chance.choice((3, 4)))]
+        self.cells = [Cell(self, cell_id) for cell_id in range(cells or chance.choice((3, 4)))]
 
     def note(self, event: str, detail: object = "") -> None:
         self.events[event] += 1
@@ -197,11 +202,12 @@ class SimulatedCells(Cells):
 class Node:
     """What `kvraft.node.cells` uses of a node and of its replica."""
 
-    refusal, stopping, feature_level, leader_id = None, False, 2, None
+    refusal, stopping, leader_id = None, False, None
     members = SimpleNamespace(records=())
 
     def __init__(self, cell: Cell, node_id: int) -> None:
         self.world, self.cell, self.node_id = cell.world, cell, node_id
+        self.feature_level = cell.world.level
         self.state = Rows()
         self.index = 0
         self.isolated_until_s = 0.0
@@ -266,7 +272,7 @@ class Node:
         """Applies the log through an index. Returns the result of the last entry applied."""
         answer = None
         while self.index < index:
-            answer = apply_entry(self.machine, *self.cell.log[self.index])
+            answer = apply_entry(self.machine, *self.cell.log[self.index], self.feature_level)
             self.index += 1
             touched = self.machine.touched
             if touched.erased:

@@ -29,7 +29,7 @@ class Nemesis:
         world.fault_rate = chance.choice((0.003, 0.01, 0.03))
         world.observers.append(self)
         faults = (
-            self._change_leader,
+            self.change_leader,
             self._outage,
             self._fill_disk,
             self._skew,
@@ -51,14 +51,14 @@ class Nemesis:
         is_step = parts and parts[0].cell.WhichOneof("command") in ("shard", "change_map")
         if is_step and self._chance.random() < self._step_rate:
             victim = self._chance.choice((cell, self._world.cells[parts[0].cell.shard.move.source]))
-            self._world.loop.call_later(self._chance.uniform(0, 0.02), self._change_leader, victim)
+            self._world.loop.call_later(self._chance.uniform(0, 0.02), self.change_leader, victim)
 
     def write(self, *_: object) -> None:
         """Rows do not influence the faults."""
 
     end = write
 
-    def _change_leader(self, cell: Cell) -> None:
+    def change_leader(self, cell: Cell) -> None:
         old, term = cell.leader, cell.term
         kind = self._chance.choice(("leader killed", "leader isolated", "leadership transferred"))
         self._world.note(kind, cell.cell_id)

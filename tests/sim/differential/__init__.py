@@ -1,0 +1,12 @@
+"""The differential test: one script of user operations runs on one cell and on three (`tests.sim.cells`).
+
+steps       the operations and faults of a script
+script      generates the script of a seed
+delays      effects that may be in flight, and the values that a user may therefore see
+model       what users expect, without revisions, shards or cells
+cluster     a simulated cluster behind its public requests
+faults      placement, background traffic, stalled channels, holds, moves and elections
+checker     compares what a user reads with the model
+player      runs a script on one cluster
+simulation  runs a seed on both clusters, and compares them
+"""

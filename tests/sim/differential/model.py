@@ -1,0 +1,512 @@
+"""What users expect of their queues, histories, groups and files, according to docs/guides.
+
+An effect is addressed to an `Account`, not to an ID, so nothing reaches the next owner of an erased ID.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
+from tests.sim.differential import steps
+from tests.sim.differential.delays import Effects, Outcome, Value
+from tests.sim.differential.steps import DEVICES, is_group
+
+ACCEPTED = "OK"
+
+
+def change_name(message: str, payload: str | None) -> str:
+    return f"{message} deleted" if payload is None else f"{message} edited to {payload}"
+
+
+def read_name(reader: str, message: str) -> str:
+    return f"{reader} read {message}"
+
+
+def receipt_name(user: str, device: str, messages: Iterable[str]) -> str:
+    return f"{user}/{device} received {','.join(messages)}"
+
+
+def membership_name(group: str, change: str, users: Iterable[str], actor: str) -> str:
+    return f"{group}: {change} {','.join(users)} by {actor or 'the application'}"
+
+
+@dataclass(eq=False)
+class Copy:
+    """A message or event in a queue."""
+
+    queued: Outcome
+    payload: Value
+    send: steps.Send | None
+    collapse_key: object
+
+
+@dataclass(eq=False)
+class Entry:
+    """An entry of a history. An event has no sender, and a deleted message no payload."""
+
+    name: str
+    index: int
+    sender: str
+    payload: str | None
+    is_trimmed: bool = False
+
+    @property
+    def counts(self) -> bool:
+        return bool(self.sender) and self.payload is not None
+
+
+@dataclass(eq=False)
+class Log:
+    """The history of a group, or one side of a direct conversation."""
+
+    entries: dict[str, Entry] = field(default_factory=dict)
+
+    def append(self, name: str, sender: str, retention: int) -> Entry:
+        self.entries[name] = Entry(name, len(self.entries), sender, name if sender else "")
+        self.trim(retention)
+        return self.entries[name]
+
+    def trim(self, retention: int) -> None:
+        for entry in list(self.entries.values())[: -retention or 0]:
+            entry.is_trimmed = True
+
+    def change(self, step: steps.Change) -> None:
+        if entry := self.entries.get(step.message):
+            entry.payload = step.payload
+
+
+@dataclass(eq=False)
+class View:
+    """A user's conversation."""
+
+    log: Log
+    shown: dict[str, Outcome] = field(default_factory=dict)
+    marker: Entry | None = None
+    seen_index: int = -1
+    """Of the marker or the user's last message, whichever is later."""
+
+    def entries(self) -> list[tuple[Entry, Outcome]]:
+        """Returns the entries that the user may see."""
+        pairs = ((self.log.entries[name], outcome) for name, outcome in self.shown.items())
+        return [(entry, outcome) for entry, outcome in pairs if outcome.is_possible and not entry.is_trimmed]
+
+    def unread_count(self, names: Iterable[str]) -> int:
+        entries = (self.log.entries[name] for name in names)
+        return sum(each.counts and each.index > self.seen_index for each in entries)
+
+
+@dataclass(eq=False)
+class Account:
+    """A user from registration to erasure."""
+
+    user: str
+    previous: Account | None
+    devices: list[str] = field(default_factory=list)
+    queues: dict[str, dict[str, Copy]] = field(default_factory=lambda: {each: {} for each in DEVICES})
+    views: dict[str, View] = field(default_factory=dict)
+    groups: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
+    markers: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
+    """How far each peer has read."""
+    blocks: dict[str, int] = field(default_factory=dict)
+    retention: int = 0
+
+    def accepts(self, sender: str, to: str) -> set[bool]:
+        scope = self.blocks.get(sender)
+        return {scope != BLOCK_SCOPE_DIRECT_AND_GROUPS if is_group(to) else scope is None}
+
+    def has_room(self, device: str, large_message: str) -> set[bool]:
+        others = [
+            copy.payload.possible()
+            for name, copy in self.queues[device].items()
+            if copy.send and copy.send.large and name != large_message
+        ]
+        return {all(None in each for each in others), all(each == {None} for each in others)}
+
+
+@dataclass(eq=False)
+class Group:
+    """`members` has the number of messages that had been sent when each joined."""
+
+    name: str
+    owner: str
+    has_events: bool
+    retention: int
+    members: dict[Account, int] = field(default_factory=dict)
+    log: Log = field(default_factory=Log)
+    markers: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
+    has_departures: bool = False
+    """Whether it may still list an erased member."""
+
+
+@dataclass(eq=False)
+class Message:
+    """An accepted message. `readers` are those to whom it was addressed, and its sender."""
+
+    send: steps.Send
+    sender: Account
+    number: int
+    accepted: Outcome
+    readers: dict[Account, Outcome] = field(default_factory=dict)
+    deleted: Outcome | None = None
+
+
+@dataclass(eq=False)
+class File:
+    """An uploaded file, and the messages that have referenced it."""
+
+    owner: Account
+    messages: list[Message] = field(default_factory=list)
+
+    @property
+    def is_referenced(self) -> bool:
+        return any(each.accepted.is_certain and not each.deleted for each in self.messages)
+
+
+class Model:
+    """Applies one step at a time."""
+
+    def __init__(self, *, has_delays: bool) -> None:
+        self.effects = Effects(has_delays=has_delays)
+        self.accounts: dict[str, Account] = {}
+        self.erased: dict[str, Account] = {}
+        self.groups: dict[str, Group] = {}
+        self.messages: dict[str, Message] = {}
+        self.files: dict[str, File] = {}
+        self.membership_events: set[str] = set()
+        self._author: Account | None = None
+
+    # --- predictions ------------------------------------------------------------------------------
+
+    def results(self, step: steps.Write) -> set[str]:
+        """Returns the possible results of a call: ACCEPTED, or the reason of an error."""
+        if isinstance(step, steps.AddMember) and step.member not in self.accounts:
+            return {"USER_NOT_FOUND"}
+        if isinstance(step, steps.MarkRead):
+            return {ACCEPTED if step.to in self.accounts[step.user].views else "CONVERSATION_NOT_FOUND"}
+        if not isinstance(step, steps.InConversation):
+            return {ACCEPTED}
+        result = self._result_at_destination(step)
+        if isinstance(step, steps.Send) and step.file and not self.awaits_share(step):
+            access = self.access(step.file, self.accounts[step.user])
+            return {result if each else "MEDIA_NOT_FOUND" for each in access}
+        return {result}
+
+    def awaits_share(self, step: steps.Write) -> bool:
+        """Returns whether a forward may need a retry: a message can arrive before the access to its file."""
+        if not isinstance(step, steps.Send) or not step.file:
+            return False
+        access = partial(self.access, step.file, self.accounts[step.user])
+        return access(eventually=True) == {True} != access()
+
+    def _result_at_destination(self, step: steps.InConversation) -> str:
+        if is_group(step.to) and self.accounts[step.user] not in self.groups[step.to].members:
+            return "NOT_MEMBER"
+        if not is_group(step.to) and step.to not in self.accounts:
+            return "USER_NOT_FOUND"
+        if isinstance(step, steps.Change) and step.payload and self.messages[step.message].deleted:
+            return "MESSAGE_NOT_FOUND"
+        if isinstance(step, steps.Send) and step.large and not is_group(step.to):
+            recipient = self.accounts[step.to]
+            if all(recipient.has_room(each, step.message) == {False} for each in recipient.devices):
+                return "QUEUE_FULL"
+        return ACCEPTED
+
+    def access(self, name: str, viewer: Account, *, eventually: bool = False) -> set[bool]:
+        """Returns whether a user can read a file, now or once every effect has arrived."""
+        file = self.files[name]
+        if self.accounts.get(file.owner.user) is not file.owner:
+            return {False}
+        is_possible = is_certain = viewer is file.owner and not file.messages
+        for message in file.messages:
+            shared = message.accepted if viewer is file.owner else self._share(message, viewer)
+            if shared is None or not shared.is_possible:
+                continue
+            if message.deleted:
+                is_possible |= not eventually and not message.deleted.has_applied
+                continue
+            is_possible = True
+            has_arrived = viewer is file.owner or (message.accepted.has_applied and shared.has_applied)
+            is_certain |= shared.is_certain and (eventually or has_arrived)
+        return {is_possible, is_certain}
+
+    def _share(self, message: Message, viewer: Account) -> Outcome | None:
+        """After leaving a group, a user keeps access only through the history."""
+        group = self.groups.get(message.send.to)
+        if group and viewer is not message.sender and not self._is_still_member(message, viewer):
+            entry = group.log.entries.get(message.send.message)
+            if entry is None or entry.is_trimmed:
+                return None
+        return message.readers.get(viewer)
+
+    def _is_still_member(self, message: Message, account: Account) -> bool:
+        return self.groups[message.send.to].members.get(account, len(self.messages)) <= message.number
+
+    # --- steps ------------------------------------------------------------------------------------
+
+    def apply(self, step: steps.Step, *, is_in_doubt: bool = False) -> dict[str, object]:
+        """Applies an accepted step. Returns fields of its response. `is_in_doubt`: a send may be refused."""
+        self._author = self.accounts.get(step.user) if isinstance(step, steps.Write) else None
+        response = None
+        match step:
+            case steps.Register():
+                response = self._register(step)
+            case steps.Erase():
+                response = self._erase()
+            case steps.Block(scope=0):
+                response = {"unblocked": self._author.blocks.pop(step.other, None) is not None}
+            case steps.Block():
+                self._author.blocks[step.other] = step.scope
+            case steps.SetRetention():
+                self._set_retention(step.count)
+            case steps.Upload():
+                self.files[step.file] = File(self._author)
+            case steps.Send():
+                self._send(step, is_in_doubt)
+            case steps.Change():
+                response = self._change(step)
+            case steps.Acknowledge():
+                response = self._acknowledge(step)
+            case steps.MarkRead():
+                self._mark_read(step)
+            case steps.CreateGroup():
+                self.groups[step.to] = Group(step.to, step.user, step.events, step.retention)
+                self._join(step, "CREATED", (step.user, *step.members))
+            case steps.AddMember():
+                response = {"added": self._join(step, "ADDED", (step.member,))}
+            case steps.RemoveMember():
+                response = {"removed": self._remove_member(step)}
+            case steps.AwaitDepartures():
+                self.groups[step.group].has_departures = False
+            case steps.Drain():
+                self.effects.drain()
+                for group in self.groups.values():
+                    group.has_departures = False
+        self.effects.evaluate()
+        return response or {}
+
+    def _issue(self, account: Account, *sources: object) -> Outcome:
+        return self.effects.issue(account, *sources, is_own=account is self._author)
+
+    def _enqueue(
+        self,
+        account: Account,
+        outcome: Outcome,
+        name: str,
+        *,
+        skip: str = "",
+        send: steps.Send | None = None,
+        collapse_key: object = None,
+    ) -> None:
+        """Queues a message or event for a user's devices. The author's device `skip` is left out."""
+        for device in DEVICES:
+            if account is self._author and device == skip:
+                continue
+            queued = outcome.given(lambda device=device: {device in account.devices})
+            if send and send.large:
+                queued = queued.given(partial(account.has_room, device, name))
+            for older in account.queues[device].values():
+                if collapse_key and older.collapse_key == collapse_key:
+                    older.payload.set(queued, None)
+            copy = account.queues[device][name] = Copy(queued, Value(), send, collapse_key)
+            copy.payload.set(queued, name if send else "")
+
+    # --- accounts ---------------------------------------------------------------------------------
+
+    def _register(self, step: steps.Register) -> dict:
+        account = self.accounts.setdefault(step.user, Account(step.user, self.erased.get(step.user)))
+        if is_new := step.device not in account.devices:
+            account.devices.append(step.device)
+        return {"created": is_new}
+
+    def _erase(self) -> dict:
+        account = self.erased[self._author.user] = self.accounts.pop(self._author.user)
+        for group in self.groups.values():
+            if self._leave(group, account):
+                group.has_departures = True
+                self._announce(group, membership_name(group.name, "LEFT", [account.user], ""), group.members)
+        return {"existed": True}
+
+    def _set_retention(self, retention: int) -> None:
+        self._author.retention = retention
+        for name, view in self._author.views.items():
+            if not is_group(name):
+                view.log.trim(retention)
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def _participants(self, step: steps.InConversation, members: Iterable[Account]) -> Iterator[tuple]:
+        """Yields the author and each recipient, with whether their blocks let a message through."""
+        sources = (step.to,) if is_group(step.to) else ()
+        for account in members if is_group(step.to) else (self.accounts[step.to], self._author):
+            outcome = self._issue(account, *sources)
+            yield account, outcome.given(partial(account.accepts, step.user, step.to))
+
+    def _send(self, step: steps.Send, is_in_doubt: bool) -> None:
+        def acceptance() -> set[bool]:
+            return {True, not is_in_doubt}
+
+        author, group = self._author, self.groups.get(step.to)
+        accepted = self.effects.issue(step.file, step.to).given(acceptance)
+        message = Message(step, author, len(self.messages), accepted)
+        self.messages[step.message] = message
+        if step.file:
+            self.files[step.file].messages.append(message)
+        if step.answers:
+            self.effects.arrive(author.queues[step.device][step.answers].queued.effect)
+        if group and step.history:
+            group.log.append(step.message, step.user, group.retention)
+        for account, unblocked in self._participants(step, group.members if group else ()):
+            outcome = message.readers[account] = unblocked.given(acceptance)
+            if group or account is not author or step.copy:
+                self._enqueue(account, outcome, step.message, skip=step.device, send=step)
+            if step.history and (group or outcome.is_possible):
+                name = step.to if group or account is author else step.user
+                view = account.views.setdefault(name, View(group.log if group else Log()))
+                if not group:
+                    view.log.append(step.message, step.user, account.retention)
+                view.shown[step.message] = outcome
+                if account is author:
+                    view.seen_index = view.log.entries[step.message].index
+
+    def _change(self, step: steps.Change) -> dict:
+        message, group = self.messages[step.message], self.groups.get(step.to)
+        if message.deleted:
+            return {"deleted": False}
+        if group:
+            group.log.change(step)
+        members = [each for each in group.members if self._is_still_member(message, each)] if group else ()
+        for account, outcome in self._participants(step, members):
+            view = account.views.get(step.to if account is self._author else step.user)
+            if not group and view and outcome.is_possible:
+                view.log.change(step)
+            for queue in account.queues.values():
+                if step.message in queue:
+                    queue[step.message].payload.set(outcome, step.payload, if_present=True)
+            self._enqueue(account, outcome, change_name(step.message, step.payload), skip=step.device)
+        if step.payload is None:
+            message.deleted = self.effects.issue(message.send.file, step.to)
+        return {} if step.payload else {"deleted": True}
+
+    def _acknowledge(self, step: steps.Acknowledge) -> dict:
+        wanted = defaultdict(list)
+        for name in step.names:
+            copy = self._author.queues[step.device][name]
+            self.effects.arrive(copy.queued.effect)
+            copy.payload.set(self._issue(self._author), None)
+            if copy.send and copy.send.receipt and (is_group(copy.send.to) or copy.send.user != step.user):
+                wanted[copy.send.user].append(name)
+        for user, names in wanted.items():
+            if sender := self.accounts.get(user):
+                outcome = self._issue(sender, step.user).given(partial(sender.accepts, step.user, user))
+                self._enqueue(sender, outcome, receipt_name(step.user, step.device, names))
+        return {"acknowledged": len(step.names)}
+
+    # --- read markers -----------------------------------------------------------------------------
+
+    def _mark_read(self, step: steps.MarkRead) -> None:
+        reader = self._author
+        view = reader.views[step.to]
+        entry, before = view.log.entries[step.message], view.marker.index if view.marker else -1
+        if entry.index <= before:
+            return
+        view.marker, view.seen_index = entry, max(view.seen_index, entry.index)
+        notify = partial(
+            self._enqueue, name=read_name(step.user, step.message), collapse_key=(step.user, step.to)
+        )
+        notify(reader, self._issue(reader), skip=step.device)
+        if step.private or step.to in reader.blocks:
+            return
+        read = list(view.log.entries.values())[before + 1 : entry.index + 1]
+        share = self._share_with_group if is_group(step.to) else self._share_with_peer
+        for account, outcome in share(step, [each for each in read if each.sender != step.user]):
+            notify(account, outcome.given(partial(self.are_unblocked, step.user, account)))
+
+    def are_unblocked(self, user: str, other: Account) -> set[bool]:
+        account = self.accounts.get(user)
+        return {user not in other.blocks and not (account and other.user in account.blocks)}
+
+    def _share_with_peer(self, step: steps.MarkRead, read: list[Entry]) -> Iterator[tuple]:
+        if peer := self.accounts.get(step.to):
+            outcome = self._issue(peer, step.user).given(partial(peer.accepts, step.user, step.to))
+            is_listed = outcome.given(lambda: {step.user in peer.views})
+            peer.markers[step.user].set(is_listed, step.message)
+            if any(each.counts and not each.is_trimmed for each in read):
+                yield peer, outcome
+
+    def _share_with_group(self, step: steps.MarkRead, read: list[Entry]) -> Iterator[tuple]:
+        group, reader = self.groups[step.to], self._author
+        shown = reader.views[step.to].shown
+        gaps = (
+            each.index
+            for name, each in group.log.entries.items()
+            if name not in shown or not shown[name].is_certain
+        )
+        last_gap = max(gaps, default=-1)
+
+        def is_notified(account: Account) -> set[bool]:
+            """The receipt is optional for a message before a gap in the reader's view, and for one of an
+            earlier membership."""
+            own = [
+                each for each in read if each.sender == account.user and each.counts and not each.is_trimmed
+            ]
+            if not own or account not in group.members or reader not in group.members:
+                return {False}
+            is_current = self._is_still_member(self.messages[own[-1].name], account)
+            return {True, is_current and own[-1].index > last_gap}
+
+        stored = self.effects.issue(group, step.user).given(lambda: {reader in group.members})
+        group.markers[step.user].set(stored, step.message)
+        for account in self.accounts.values():
+            if any(each.sender == account.user for each in read) and account.user not in reader.blocks:
+                outcome = self._issue(account, (step.user, step.to), step.to)
+                yield account, outcome.given(partial(is_notified, account))
+
+    # --- groups -----------------------------------------------------------------------------------
+
+    def _join(self, step: steps.CreateGroup | steps.AddMember, change: str, users: Iterable[str]) -> int:
+        group, accounts = self.groups[step.to], (self.accounts[each] for each in users)
+        joined = [each for each in accounts if each not in group.members and step.user not in each.blocks]
+        for account in joined:
+            group.members[account] = len(self.messages)
+            account.groups[step.to].set(self._issue(account, step.to), True)
+        if joined:
+            name = membership_name(step.to, change, (each.user for each in joined), step.user)
+            self._announce(group, name, group.members)
+        return len(joined)
+
+    def _remove_member(self, step: steps.RemoveMember) -> int:
+        group, account = self.groups[step.to], self.accounts.get(step.member)
+        if not self._leave(group, account):
+            return 0
+        account.groups[step.to].set(self._issue(account, step.to), None)
+        change = "LEFT" if step.user == step.member else "REMOVED"
+        self._announce(
+            group, membership_name(step.to, change, [step.member], step.user), [*group.members, account]
+        )
+        return 1
+
+    def _leave(self, group: Group, account: Account | None) -> bool:
+        """Ends a membership and its marker. A marker in flight is stored if it arrives after a return."""
+        if group.members.pop(account, None) is None:
+            return False
+        marker = group.markers[account.user]
+        in_flight = [each for each in marker.changes if each[0].effect.is_in_flight]
+        marker.set(self.effects.issue(group), None)
+        for outcome, message, _ in in_flight:
+            marker.set(outcome.given(lambda: {account in group.members}), message)
+        return True
+
+    def _announce(self, group: Group, name: str, accounts: Iterable[Account]) -> None:
+        if not group.has_events:
+            return
+        assert name not in self.membership_events, f"two events have the name {name!r}"
+        self.membership_events.add(name)
+        group.log.append(name, "", group.retention)
+        for account in accounts:
+            outcome = self._issue(account, group.name)
+            self._enqueue(account, outcome, name)
+            account.views.setdefault(group.name, View(group.log)).shown[name] = outcome

@@ -1,0 +1,316 @@
+"""Generates the script of a seed, which depends on nothing that a cluster does.
+
+The generator has a model of its own, in which effects stay in flight until a step waits for them. A step
+refers only to what is certain in that model, so it means the same on any number of cells.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
+from functools import cache
+from itertools import count, permutations
+
+from kvraft.api.shards import shard_of
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT, BLOCK_SCOPE_DIRECT_AND_GROUPS
+from tests.sim.differential import steps
+from tests.sim.differential.delays import Value
+from tests.sim.differential.model import ACCEPTED, Account, Model, membership_name
+from tests.sim.differential.steps import CELLS, DEVICES, GROUP_NAMES, SHARDS_PER_CELL, is_group
+
+USER_NAMES = ("ann", "ben", "cy", "di")
+"""The first owns the groups, and is never erased."""
+ROUNDS, ACTIONS_PER_ROUND = 3, 16
+FILES_MAX = 3
+
+
+@dataclass
+class Script:
+    """The steps of a run."""
+
+    steps: list[steps.Step] = field(default_factory=list)
+    exact: set[tuple] = field(default_factory=set)
+    """The observations that no delay can change, and that must therefore be equal in both clusters. Each is
+    the index of a step, followed by what was read."""
+
+
+@cache
+def named(prefix: str, shard: int) -> str:
+    """Returns an ID in a shard."""
+    return next(name for number in count() if shard_of(name := f"{prefix}{number}") == shard)
+
+
+def generate(seed: int) -> Script:
+    return _Generator(seed).run()
+
+
+def _are_exact(values: Iterable[Value]) -> bool:
+    return all(len(each.possible()) == 1 for each in values)
+
+
+class _Generator:
+    def __init__(self, seed: int) -> None:
+        self._random = random.Random(f"script {seed}")
+        shards = [each for each in range(CELLS * SHARDS_PER_CELL) if each % SHARDS_PER_CELL]
+        self._users = [named(each, self._random.choice(shards)) for each in USER_NAMES]
+        self._groups = [named(each, self._random.choice(shards)) for each in GROUP_NAMES]
+        self._model, self._script = Model(has_delays=True), Script()
+        self._numbers = count(1)
+        self._is_held = False
+
+    def run(self) -> Script:
+        chance, owner = self._random, self._users[0]
+        for user in self._users:
+            for device in DEVICES[: chance.choice((1, 2, 2))]:
+                self._add(steps.Register(user, device))
+        for group, has_events in zip(self._groups, (True, False), strict=True):
+            members = tuple(chance.sample(self._users[1:], chance.choice((2, 3))))
+            self._add(steps.CreateGroup(owner, group, members, has_events, chance.choice((0, 0, 4))))
+        actions: dict[Callable[[], None], float] = {
+            self._send: 10,
+            self._converse: 4,
+            self._share_file: 4,
+            self._forward: 4,
+            self._send_large: 1.5,
+            self._change: 4,
+            self._mark_read: 5,
+            self._acknowledge: 4,
+            self._block: 3,
+            self._change_members: 3,
+            self._set_retention: 0.7,
+            self._register: 1.5,
+            self._erase: 1.5,
+            self._disturb: 4,
+        }
+        for _ in range(ROUNDS):
+            self._is_held = chance.random() < 0.3
+            self._add(steps.Hold() if self._is_held else self._stall())
+            for action in chance.choices(list(actions), list(actions.values()), k=ACTIONS_PER_ROUND):
+                action()
+            self._add(steps.Drain())
+        return self._script
+
+    def _add(self, step: steps.Step) -> bool:
+        """Appends a step. Returns whether every cluster accepts it."""
+        model, group = self._model, self._model.groups.get(getattr(step, "to", ""))
+        if group and group.has_events and group.has_departures:
+            self._add(steps.AwaitDepartures(group.name))
+        results = model.results(step) if isinstance(step, steps.Write) else {ACCEPTED}
+        if len(results) > 1:
+            step = replace(step, history=False, copy=False)  # limits the doubt to some queues and the file
+        index = len(self._script.steps)
+        self._script.steps.append(step)
+        if len(results) == 1 and not (group and (group.has_departures or isinstance(step, steps.MarkRead))):
+            self._script.exact.add((index, "response"))
+        if ACCEPTED in results:
+            model.apply(step, is_in_doubt=len(results) > 1)
+        if isinstance(step, steps.Drain):
+            for user, account in model.accounts.items():
+                self._script.exact.update((index, user, *each) for each in self._exact_reads(account))
+        return results == {ACCEPTED}
+
+    def _exact_reads(self, account: Account) -> Iterable[tuple]:
+        yield ("groups",)
+        for device, queue in account.queues.items():
+            if _are_exact(each.payload for each in queue.values()):
+                yield "queue", device
+        for name, view in account.views.items():
+            if all(outcome.is_certain for _, outcome in view.entries()):
+                yield from (("history", name), ("conversation", name))
+        for name in self._model.files:
+            if len(self._model.access(name, account)) == 1:
+                yield "file", name
+
+    # --- choices ----------------------------------------------------------------------------------
+
+    def _happens(self, probability: float) -> bool:
+        return self._random.random() < probability
+
+    def _account(self) -> Account:
+        return self._random.choice(list(self._model.accounts.values()))
+
+    def _other(self, user: str) -> str:
+        return self._random.choice([each for each in self._users if each != user])
+
+    def _message(self, account: Account, to: str = "", **options: object) -> steps.Send:
+        to = to or (self._random.choice(self._groups) if self._happens(0.4) else self._other(account.user))
+        defaults = {
+            "history": self._happens(0.85),
+            "copy": not is_group(to) and self._happens(0.6),
+            "receipt": self._happens(0.4),
+        }
+        device = self._random.choice(account.devices)
+        return steps.Send(account.user, device, to, f"m{next(self._numbers)}", **defaults | options)
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def _send(self) -> None:
+        self._add(self._message(self._account()))
+
+    def _converse(self) -> None:
+        """A question, and one or two instant replies."""
+        step = self._message(self._account(), history=True)
+        for _ in range(self._random.choice((1, 1, 2))):
+            if not self._add(step) or (is_group(step.to) and self._is_held):
+                return
+            receivers = [
+                (account, device)
+                for account in self._model.messages[step.message].readers
+                for device in account.devices
+                if account.user != step.user and account.queues[device][step.message].queued.is_certain
+            ]
+            if not receivers:
+                return
+            account, device = self._random.choice(receivers)
+            to = step.to if is_group(step.to) else step.user
+            step = replace(self._message(account, to, history=True, answers=step.message), device=device)
+        self._add(step)
+
+    def _send_large(self) -> None:
+        """Is sent only if it is certain which queues have room, and a group has one that does."""
+        step = self._message(self._account(), large=True)
+        accounts = self._model.accounts.values()
+        if any(len(each.has_room(device, "")) > 1 for each in accounts for device in DEVICES):
+            return
+        group = self._model.groups.get(step.to)
+        others = [each for each in group.members if each.user != step.user] if group else ()
+        if not group or any(True in each.has_room(each.devices[0], "") for each in others):
+            self._add(step)
+
+    def _change(self) -> None:
+        """Only the account that sent a message changes it."""
+        model = self._model
+        own = [
+            each.send
+            for each in model.messages.values()
+            if each.accepted.is_certain and model.accounts.get(each.send.user) is each.sender
+        ]
+        if own:
+            send = self._random.choice(own[-8:])
+            payload = None if send.large or self._happens(0.4) else f"v{next(self._numbers)}"
+            self._add(steps.Change(send.user, send.device, send.to, send.message, payload))
+
+    def _mark_read(self) -> None:
+        account = self._account()
+        device = self._random.choice(account.devices)
+        readable = [
+            (name, entry.name)
+            for name, view in account.views.items()
+            for entry, outcome in view.entries()[-3:]
+            if entry.sender and (outcome.has_applied if self._is_held else outcome.is_certain)
+        ]
+        if readable:
+            self._add(
+                steps.MarkRead(account.user, device, *self._random.choice(readable), self._happens(0.1))
+            )
+        elif (peer := self._other(account.user)) not in account.views:
+            self._add(steps.MarkRead(account.user, device, peer, "nothing"))
+
+    def _acknowledge(self) -> None:
+        account = self._account()
+        device, may_wait = self._random.choice(account.devices), not self._is_held and self._happens(0.4)
+        names = [
+            name
+            for name, copy in account.queues[device].items()
+            if None not in copy.payload.possible(eventually=may_wait)
+        ]
+        if names := [each for each in names if self._happens(0.7)]:
+            self._add(steps.Acknowledge(account.user, device, tuple(names)))
+
+    # --- files ------------------------------------------------------------------------------------
+
+    def _share_file(self) -> None:
+        if len(self._model.files) == FILES_MAX:
+            self._forward()
+            return
+        account, file = self._account(), f"f{len(self._model.files) + 1}"
+        self._add(steps.Upload(account.user, file))
+        self._add(self._message(account, file=file))
+
+    def _forward(self) -> None:
+        """Forwards a file, and often deletes the messages that referenced it, before or afterwards."""
+        model = self._model
+        if not model.files:
+            return
+        file = self._random.choice(list(model.files))
+        readers = [
+            each
+            for each in model.accounts.values()
+            if (model.access(file, each) == {True} if self._is_held else True in model.access(file, each))
+        ]
+        account = self._random.choice(readers) if readers and self._happens(0.85) else self._account()
+        deletions = [
+            steps.Change(each.send.user, each.send.device, each.send.to, each.send.message, None)
+            for each in model.files[file].messages
+            if each.accepted.is_certain and model.accounts.get(each.send.user) is each.sender
+        ]
+        forward = self._message(account, file=file)
+        orders = [forward], [forward, *deletions], [*deletions, forward]
+        for step in self._random.choices(orders, (4, 5, 1))[0]:
+            self._add(step)
+
+    # --- users and groups -------------------------------------------------------------------------
+
+    def _block(self) -> None:
+        account = self._account()
+        if account.blocks and self._happens(0.6):
+            self._add(steps.Block(account.user, self._random.choice(list(account.blocks)), 0))
+            return
+        scope = self._random.choice((BLOCK_SCOPE_DIRECT, *2 * [BLOCK_SCOPE_DIRECT_AND_GROUPS]))
+        self._add(steps.Block(account.user, self._other(account.user), scope))
+
+    def _change_members(self) -> None:
+        self._toggle_member(self._random.choice(self._groups), self._random.choice(self._users[1:]))
+
+    def _toggle_member(self, group: str, user: str) -> None:
+        is_member = self._model.accounts.get(user) in self._model.groups[group].members
+        actor = self._random.choice(("", self._users[0], user) if is_member else ("", self._users[0]))
+        change = "ADDED" if not is_member else "LEFT" if actor == user else "REMOVED"
+        if membership_name(group, change, [user], actor) not in self._model.membership_events:
+            self._add((steps.RemoveMember if is_member else steps.AddMember)(actor, group, user))
+
+    def _set_retention(self) -> None:
+        self._add(steps.SetRetention(self._account().user, self._random.choice((2, 3))))
+
+    def _register(self) -> None:
+        self._add(steps.Register(self._random.choice(self._users), self._random.choice(DEVICES)))
+
+    def _erase(self) -> None:
+        """Erases a user who has often just sent a message, and usually registers the ID again."""
+        model, account = self._model, self._account()
+        team = model.groups[self._groups[0]]
+        is_repeated = membership_name(team.name, "LEFT", [account.user], "") in model.membership_events
+        if account.user == team.owner or is_repeated:
+            return
+        if self._happens(0.5):
+            self._add(self._message(account))
+        if team.has_departures:
+            self._add(steps.AwaitDepartures(team.name))
+        self._add(steps.Erase(account.user))
+        if team.has_departures and team.retention:
+            self._add(steps.AwaitDepartures(team.name))  # the event trims the history
+        if self._happens(0.2):
+            self._send()
+        if self._happens(0.85):
+            for device in DEVICES[: self._random.choice((1, 2))]:
+                self._add(steps.Register(account.user, device))
+            if self._happens(0.4):
+                self._toggle_member(self._random.choice(self._groups), account.user)
+
+    # --- faults -----------------------------------------------------------------------------------
+
+    def _stall(self) -> steps.Stall:
+        if self._happens(0.5):
+            return steps.Stall(cells=tuple(self._random.sample(list(permutations(range(CELLS), 2)), 3)))
+        channels = list(permutations((*self._users, *self._groups), 2))
+        return steps.Stall(tuple(sorted(self._random.sample(channels, self._random.choice((0, 6, 12))))))
+
+    def _disturb(self) -> None:
+        if self._is_held or self._happens(0.3):
+            self._add(steps.ChangeLeader(self._random.randrange(CELLS)))
+        elif self._happens(0.5):
+            owner = self._random.choice((*self._users, *self._groups))
+            self._add(steps.Move(owner, self._random.randrange(1, CELLS)))
+        else:
+            self._add(self._stall())

@@ -1,0 +1,43 @@
+"""The differential test (`tests.sim.differential`), with fixed seeds."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.differential.__main__ import main
+from tests.sim.differential.checker import Kind
+from tests.sim.differential.simulation import run
+
+FAULTS_OF_LEVEL_2 = {
+    1: {Kind.REPLY_ORDER, Kind.OWN_WRITE},
+    58: {Kind.INHERITED},
+    45: {Kind.FILE_LOST},
+    8: {Kind.BLOCKER_READS_FILE, Kind.DIFFERENCE},
+}
+"""By seed. After a change to the generator, `make sim-differential LEVEL=2` lists the seeds of each kind."""
+SEEDS = sorted({*range(1, 13), *FAULTS_OF_LEVEL_2})
+
+
+@pytest.mark.xfail(strict=True, reason="feature level 3 still has the faults of level 2")
+def test_three_cells_behave_like_one() -> None:
+    for seed in SEEDS:
+        result = run(seed)
+        assert not result.findings, result.describe()
+        assert result.events["compared observation"] > 50
+
+
+@pytest.mark.parametrize(("seed", "kinds"), FAULTS_OF_LEVEL_2.items())
+def test_the_faults_of_feature_level_2_are_found(seed: int, kinds: set[Kind]) -> None:
+    result = run(seed, level=2)
+    assert kinds <= result.kinds, result.describe()
+    assert Kind.CRASH not in result.kinds, result.describe()
+    assert [each for each in result.findings if each.cells == 1] == []
+
+
+def test_a_seed_repeats_exactly() -> None:
+    assert run(2) == run(2)
+
+
+def test_the_command_traces_a_finding(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["45", "2"]) == 1
+    assert "! FILE_LOST" in capsys.readouterr().out
