@@ -22,3 +22,5 @@ MESSENGER_OPTIONS = 2
 """Sends, groups and roles accept the fields for history, sender copies, events and the push feed."""
 MEDIA = 2
 """A message with a `kvraft://media/` URI needs access to that file, and shares it with the recipients."""
+PUSH_FEED_RETRIES = 3
+"""A cell stores the result of a push lease or acknowledgement that has a `shard_key`."""

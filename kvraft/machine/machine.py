@@ -278,7 +278,7 @@ class Machine:
                 return Answer(self.revision, refused)
             if shard == shards.HOME:
                 self.touched.cells |= command.HasField("user_data")  # the auth rows are copied to each cell
-            elif command.shard_key and shard != shards.FEED:
+            elif command.shard_key and (shard != shards.FEED or self._level >= features.PUSH_FEED_RETRIES):
                 return self._execute_once(command, term, shard)
         return self._execute_owned(command, term)
 

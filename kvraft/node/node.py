@@ -26,6 +26,7 @@ from kvraft.metrics.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
 from kvraft.node import levels
 from kvraft.node.alarms import Alarms
 from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.cells.router import is_numbered_and_moved
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
@@ -126,7 +127,9 @@ class Node:
             self._failure = failure
         self.wake()
 
-    async def write(self, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+    async def write(
+        self, command: bytes, *, grows_state: bool, work: int = 0, options: ListOptions = DEFAULT_OPTIONS
+    ) -> Answer:
         """Proposes a command and waits for its answer. Raises RequestError, which says whether it was
         applied; also where the command was applied and refused. A caller that stops waiting takes nothing
         back. `work`: about how much it is, if whoever calls knows (0: it is estimated)."""
@@ -151,7 +154,13 @@ class Node:
 
         caller, traces = CALLER.get(), TRACES.get()
         self.propose(
-            command, caller=caller, grows_state=grows_state, work=work, traces=traces, on_outcome=on_outcome
+            command,
+            caller=caller,
+            grows_state=grows_state,
+            work=work,
+            traces=traces,
+            options=options,
+            on_outcome=on_outcome,
         )
         # A routed write gathers once its task has submitted it. An earlier turn would split the batch.
         if not self.cells.is_sharded:
@@ -169,6 +178,7 @@ class Node:
         grows_state: bool,
         work: int,
         traces: tuple[str, ...],
+        options: ListOptions = DEFAULT_OPTIONS,
         on_outcome: OnOutcome,
     ) -> None:
         if caller.name or caller.rights_revision:
@@ -183,18 +193,28 @@ class Node:
                 stages = of_write(accepted_ms, given_ms, committed_ms, self.now_ms())
             on_outcome(answer, stages)
 
+        def route() -> None:
+            self.cells.submit(
+                command,
+                grows_state=grows_state,
+                work=work,
+                traces=traces,
+                options=options,
+                on_answer=on_answer,
+            )
+
         def on_local_answer(answer: Answer | RequestError) -> None:
             if (
                 self.cells.is_sharded
                 and isinstance(answer, Answer)
                 and is_numbered_and_moved(command, answer)
             ):
-                self.cells.submit(command, grows_state=grows_state, work=work, on_answer=on_answer)
+                route()
             else:
                 on_answer(answer)
 
         if self.cells.is_sharded:
-            self.cells.submit(command, grows_state=grows_state, work=work, on_answer=on_answer)
+            route()
             return
         self.replica.submit(
             command,

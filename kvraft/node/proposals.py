@@ -31,12 +31,17 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import takewhile
 
+from google.protobuf.message import DecodeError
+
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
+from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.types import NodeId, Term
@@ -47,8 +52,25 @@ LOSS_SUSPECTED_MS = 500
 HEAVY_WORK_MIN = 2_000
 """From so much work on, some 6 ms, a command waits apart. A batch of plain puts has less."""
 
+COMMAND_BYTES_MAX = 2 * REQUEST_BYTES_MAX
+"""A command holds its request in another form, and possibly rows of other shards."""
+AUTH_COPY_BYTES_MAX = 15 << 20
+"""The auth rows are copied to a cell atomically. At their limits they just fit in a message between peers."""
+
 OnAnswer = Callable[[Answer | RequestError], None]
 """Called once, in the owner's thread."""
+
+
+def size_refusal(command: bytes) -> RequestError | None:
+    """Returns the error for a command that is too large to replicate."""
+    if len(command) <= COMMAND_BYTES_MAX:
+        return None
+    if len(command) <= AUTH_COPY_BYTES_MAX:
+        with suppress(DecodeError):
+            if any(each.cell.HasField("copy_auth") for each in Command.FromString(command).list.commands):
+                return None
+    what = f"the command has {len(command):,} bytes; at most {COMMAND_BYTES_MAX:,} are allowed"
+    return RequestError.of(Reason.INVALID_ARGUMENT, what)
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,7 +33,7 @@ from kvraft.node.membership import MembershipRequests, OnChanged
 from kvraft.node.peer_refusals import PeerRefusals
 from kvraft.node.pending_write import PendingWrite
 from kvraft.node.ports import Disk, Peers
-from kvraft.node.proposals import OnAnswer, Proposals, Waiter
+from kvraft.node.proposals import OnAnswer, Proposals, Waiter, size_refusal
 from kvraft.node.reads import OnFresh, Reader, Reads
 from kvraft.node.recovery import recover
 from kvraft.node.settings import NodeSettings
@@ -144,7 +144,7 @@ class Replica:
             on_answer(errors.shutting_down())
         elif self.fence.refusal is not None:
             on_answer(self.fence.refusal)
-        elif (refusal := self.growth.refusal()) is not None:
+        elif (refusal := size_refusal(command) or self.growth.refusal()) is not None:
             on_answer(refusal)
         else:
             self._expect_requests(now_ms)

@@ -15,6 +15,7 @@ from kvraft.machine.caller import Caller
 from kvraft.machine.results import Answer
 from kvraft.metrics.histogram import Histogram
 from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
@@ -54,7 +55,9 @@ class Serving(Protocol):
     pending_bytes: Share
     """Commands that are not answered, by connection. `write` takes from it; callers of `propose` must."""
 
-    async def write(self, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+    async def write(
+        self, command: bytes, *, grows_state: bool, work: int = 0, options: ListOptions = DEFAULT_OPTIONS
+    ) -> Answer:
         """Proposes a command and waits for its answer. Raises RequestError, which says whether it was
         applied; also where the command was applied and refused. A caller that stops waiting takes nothing
         back. `work`: about how much it is, if whoever calls knows (0: it is estimated)."""
@@ -68,6 +71,7 @@ class Serving(Protocol):
         grows_state: bool,
         work: int,
         traces: tuple[str, ...],
+        options: ListOptions = DEFAULT_OPTIONS,
         on_outcome: OnOutcome,
     ) -> None:
         """Like `write`, with a callback that runs once, possibly at once. For `collect` callbacks."""

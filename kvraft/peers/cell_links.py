@@ -49,7 +49,7 @@ class _Cell:
 
 
 class CellLinks:
-    """Implements `kvraft.node.cells.cells.Links`."""
+    """Implements `kvraft.node.cells.links.Links`."""
 
     def __init__(
         self,
@@ -72,8 +72,10 @@ class CellLinks:
         self._stubs: dict[str, tuple[grpc.aio.Channel, CellPeerServiceStub]] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
-    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool) -> Answer:
-        request = cell_peer_pb2.ProposeRequest(command=command, grows_state=grows_state)
+    async def propose(
+        self, cell_id: int, command: bytes, *, grows_state: bool, traces: tuple[str, ...]
+    ) -> Answer:
+        request = cell_peer_pb2.ProposeRequest(command=command, grows_state=grows_state, trace_parents=traces)
         return cell_answers.decode(await self.call(cell_id, "Propose", request, changes_state=True))
 
     async def read_rows(

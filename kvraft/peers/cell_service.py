@@ -48,7 +48,9 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
                 first = Command.FromString(request.command).list.commands[:1]
                 if not first or first[0].cell.join.cell_id != self._node.cells.cell_id:
                     raise RequestError.of(Reason.NO_LEADER, "this node has not joined the cluster yet")
-            answer = await self._node.cells.endpoint.propose(request.command, grows_state=request.grows_state)
+            answer = await self._node.cells.endpoint.propose(
+                request.command, grows_state=request.grows_state, traces=tuple(request.trace_parents)
+            )
             return cell_answers.encode(answer)
 
         return await self._serve(request.envelope, propose, cell_peer_pb2.ProposeResponse)

@@ -2,6 +2,7 @@
 
 Light writes of one caller become one command list, whose commands succeed or fail independently. A write with
 a request ID is a command of its own, so that it is deduplicated on its own; it still shares the log entry.
+In a sharded cluster each write is answered as soon as its own cell has applied it.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from kvraft.machine.caller import Caller
 from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, ListResult, PutResult
 from kvraft.machine.send_result import SendResult
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.estimate import estimate
 from kvraft.node.proposals import HEAVY_WORK_MIN
 from kvraft.node.refusals import request_error
@@ -134,14 +136,51 @@ class BatchedWrites:
             writer.data(7, commands)  # Command.list
             command = writer.take()
         groups = list(dict.fromkeys([write.group for write in writes]))
+        options, on_outcome = DEFAULT_OPTIONS, partial(self._answer, writes, groups, grows_state)
+        if len(writes) > 1 and self._node.cells.is_sharded:
+            waiting = dict(enumerate(writes))
+            options = ListOptions(
+                is_unordered=True, on_progress=partial(self._answer_some, waiting, grows_state)
+            )
+            on_outcome = partial(self._answer_rest, waiting, grows_state)
         self._node.propose(
             command,
             caller=groups[0].call.caller,
             grows_state=grows_state,
             work=work,
             traces=tuple([trace for group in groups for trace in group.traces]),
-            on_outcome=partial(self._answer, writes, groups, grows_state),
+            options=options,
+            on_outcome=on_outcome,
         )
+
+    def _answer_some(
+        self, waiting: dict[int, _Write], grows_state: bool, outcomes: Sequence[Outcome | None]
+    ) -> None:
+        """Answers those writes of a routed list that have ended, and removes them from `waiting`."""
+        ended = [(waiting.pop(at), outcome) for at in list(waiting) if (outcome := outcomes[at]) is not None]
+        writes, answers = [], []
+        for write, outcome in ended:
+            if isinstance(outcome, RequestError):
+                self._release(write)
+                write.group.fail(write.stream, outcome)
+            elif _is_skipped(outcome):
+                self._without_skipped([write], [outcome], grows_state=grows_state)
+            else:
+                writes.append(write)
+                answers.append(outcome)
+        self._respond(writes, answers)
+        for group in dict.fromkeys([write.group for write, _ in ended]):
+            group.settle()
+
+    def _answer_rest(
+        self, waiting: dict[int, _Write], grows_state: bool, outcome: Outcome, stages: Mapping[str, int]
+    ) -> None:
+        for group in dict.fromkeys([write.group for write in waiting.values()]):
+            group.note_stages(stages)
+        if isinstance(outcome, Answer) and isinstance(outcome.result, ListResult):
+            self._answer_some(waiting, grows_state, outcome.result.answers)
+        else:
+            self._answer_some(waiting, grows_state, [outcome] * BATCH_COMMANDS_MAX)
 
     def _answer(
         self,

@@ -22,6 +22,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys
 from kvraft.machine.results import Answer, Failed, ListResult, returned_bytes
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
 from kvraft.rpc.rules import Write
@@ -42,40 +43,50 @@ class BatchWriter:
         self._order = WeakValueDictionary[int, asyncio.Lock]()
         """By client ID. Keeps later batches behind one that may need several commands."""
 
-    async def write(self, write: Write, *, client_id: int, allow_partial: bool) -> Answer:
+    async def write(
+        self, write: Write, *, client_id: int, allow_partial: bool, options: ListOptions = DEFAULT_OPTIONS
+    ) -> Answer:
         """Proposes a list and returns its answer, a ListResult. Raises RequestError."""
         if allow_partial:
-            return await self._propose(write)
+            return await self._propose(write, options)
         if client_id and write.work >= LIST_WORK_MAX // 2 and not CALLER.get().name:  # `work` is an estimate
             async with self._order.setdefault(client_id, asyncio.Lock()):
-                return await self._complete(write)
+                return await self._complete(write, options)
         if (order := self._order.get(client_id)) is not None:
             await order.acquire()
             order.release()
-        return await self._complete(write)
+        return await self._complete(write, options)
 
-    async def _propose(self, write: Write) -> Answer:
-        return await self._node.write(write.command, grows_state=write.grows_state, work=write.work)
+    async def _propose(self, write: Write, options: ListOptions) -> Answer:
+        return await self._node.write(
+            write.command, grows_state=write.grows_state, work=write.work, options=options
+        )
 
-    async def _complete(self, write: Write) -> Answer:
-        answer = await self._propose(write)
-        if not _is_skipped(_parts(answer)[-1]) or self._node.feature_level < LEVEL:
+    async def _complete(self, write: Write, options: ListOptions) -> Answer:
+        options = ListOptions(order=options.order)  # without progress: its positions would differ
+        answer = await self._propose(write, options)
+        examined = _parts(answer) if self._node.cells.is_sharded else _parts(answer)[-1:]
+        if not any(map(_is_skipped, examined)) or self._node.feature_level < LEVEL:
             return answer
         batch, parts = command_pb2.Command.FromString(write.command), list(_parts(answer))
-        while _is_skipped(parts[-1]) and _has_room(parts):
-            start = next(position for position, part in enumerate(parts) if _is_skipped(part))
+        # In a sharded cluster only cell 0's commands are skipped, so they need not be consecutive.
+        while (skipped := [at for at, part in enumerate(parts) if _is_skipped(part)]) and _has_room(parts):
+            start = skipped[0]
             tail = command_pb2.Command(idempotency_key=_key_of(batch, start))
             if CALLER.get().name:
                 self._check_not_continued(tail.idempotency_key)
                 return answer
-            tail.list.commands.extend(batch.list.commands[start:])
+            tail.list.commands.extend(batch.list.commands[at] for at in skipped)
             try:
-                answer = await self._propose(Write(tail.SerializeToString(), write.grows_state, write.work))
+                answer = await self._propose(
+                    Write(tail.SerializeToString(), write.grows_state, write.work), options
+                )
             except RequestError as error:
                 if error.applied == "unknown":
                     raise
                 raise errors.outcome_unknown(f"the batch was applied in part ({error.reason.name})") from None
-            parts[start:] = _parts(answer)
+            for at, part in zip(skipped, _parts(answer), strict=True):
+                parts[at] = part
         return Answer(answer.revision, ListResult(_fitting(parts)))
 
     def _check_not_continued(self, key: bytes) -> None:

@@ -22,7 +22,6 @@ from kvraft.api.limits import (
     LEASE_TTL_MS_MAX,
     LEASE_TTL_MS_MIN,
     PAGE_SIZE_MAX,
-    REQUEST_BYTES_MAX,
     TXN_DEPTH_MAX,
     TXN_OPERATIONS_MAX,
     VALUE_BYTES_MAX,
@@ -30,22 +29,21 @@ from kvraft.api.limits import (
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.node.expiry import CANDIDATES_MAX
+from kvraft.node.proposals import size_refusal
 from kvraft.raft.types import Term
 from kvraft.rpc import lease_requests, renewals
 from kvraft.rpc.kv_requests import check_key
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.users import user_requests
 
-COMMAND_BYTES_MAX = 2 * REQUEST_BYTES_MAX
-"""A command says what its request said, in another form."""
 _RELATIONS = range(1, 5)
 
 
 def check_commands(commands: Sequence[bytes], term: Term) -> None:
     """Raises RequestError unless every one may be in the log of a leader of `term`."""
     for data in commands:
-        if len(data) > COMMAND_BYTES_MAX:
-            raise invalid("command", f"has {len(data):,} bytes; at most {COMMAND_BYTES_MAX:,} are allowed")
+        if (refusal := size_refusal(data)) is not None:
+            raise refusal
         try:
             command = command_pb2.Command.FromString(data)
         except DecodeError as error:

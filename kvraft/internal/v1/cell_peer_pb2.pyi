@@ -37,14 +37,16 @@ class CellReply(_message.Message):
     def __init__(self, error: _Optional[_Union[CellError, _Mapping]] = ..., leader_address: _Optional[str] = ...) -> None: ...
 
 class ProposeRequest(_message.Message):
-    __slots__ = ("envelope", "command", "grows_state")
+    __slots__ = ("envelope", "command", "grows_state", "trace_parents")
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
     COMMAND_FIELD_NUMBER: _ClassVar[int]
     GROWS_STATE_FIELD_NUMBER: _ClassVar[int]
+    TRACE_PARENTS_FIELD_NUMBER: _ClassVar[int]
     envelope: CellEnvelope
     command: bytes
     grows_state: bool
-    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ...) -> None: ...
+    trace_parents: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ProposeResponse(_message.Message):
     __slots__ = ("reply", "answer", "details")
@@ -66,7 +68,7 @@ class ProposeResponse(_message.Message):
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., answer: _Optional[bytes] = ..., details: _Optional[_Iterable[_Union[ProposeResponse.Detail, _Mapping]]] = ...) -> None: ...
 
 class ReadRowsRequest(_message.Message):
-    __slots__ = ("envelope", "keys", "ranges")
+    __slots__ = ("envelope", "keys", "ranges", "without_contents")
     class Range(_message.Message):
         __slots__ = ("start", "end", "reverse", "limit")
         START_FIELD_NUMBER: _ClassVar[int]
@@ -81,10 +83,12 @@ class ReadRowsRequest(_message.Message):
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     RANGES_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_CONTENTS_FIELD_NUMBER: _ClassVar[int]
     envelope: CellEnvelope
     keys: _containers.RepeatedScalarFieldContainer[bytes]
     ranges: _containers.RepeatedCompositeFieldContainer[ReadRowsRequest.Range]
-    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., keys: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[ReadRowsRequest.Range, _Mapping]]] = ...) -> None: ...
+    without_contents: bool
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., keys: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[ReadRowsRequest.Range, _Mapping]]] = ..., without_contents: _Optional[bool] = ...) -> None: ...
 
 class ReadRowsResponse(_message.Message):
     __slots__ = ("reply", "rows", "pages", "revision")

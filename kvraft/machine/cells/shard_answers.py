@@ -1,6 +1,8 @@
 """Results of commands with a `shard_key`. Like `keyed_answers`, but the rows move with the owner's shard.
 
 03 04 <generation 4> <slot> <digest 16>
+
+The push feed belongs to its cell, so its results are rows of `keyed_answers`.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import xxhash
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import shards, sweeps
+from kvraft.machine import keys, shards, sweeps
 from kvraft.machine.answers import encode_answer
 from kvraft.machine.clients import answer_of_row
 from kvraft.machine.keyed_answers import FORGOTTEN_WORK_MAX
@@ -31,9 +33,12 @@ class Record:
     ) -> None:
         self._state = state
         self._fingerprint = xxhash.xxh3_64_digest(command.user_data.SerializeToString(deterministic=True))
-        suffix = shards.first_slot(shard) + blake2b(command.shard_key, digest_size=16).digest()
         generation = clock_ms // REMEMBERED_MS
-        self._keys = [_prefix(each) + suffix for each in (generation, max(0, generation - 1))]
+        if shard == shards.FEED:
+            self._keys = list(keys.keyed_answer_keys(generation, "", command.shard_key))
+        else:
+            suffix = shards.first_slot(shard) + blake2b(command.shard_key, digest_size=16).digest()
+            self._keys = [_prefix(each) + suffix for each in (generation, max(0, generation - 1))]
 
     def recall(self, revision: int) -> Answer | None:
         """Returns the earlier result, or None if the command is new. `revision` is the state's."""

@@ -10,16 +10,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import Protocol, TypeVar
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine.cells import directory
+from kvraft.node.cells.host import RoutingHost
+from kvraft.node.cells.links import Links
 from kvraft.node.cells.retry import PATIENCE_S, CellDownError, Retries
-
-if TYPE_CHECKING:
-    from kvraft.node.cells.cells import Cells
 
 T = TypeVar("T")
 PROBE_INTERVAL_S = 0.1
@@ -27,10 +26,14 @@ OPTIONAL_S = 0.8
 """How long an optional read waits for its cell."""
 
 
+class _Caller(RoutingHost, Protocol):
+    links: Links
+
+
 class Breaker:
     """The breakers of one node, one for each other cell."""
 
-    def __init__(self, cells: Cells) -> None:
+    def __init__(self, cells: _Caller) -> None:
         self._cells = cells
         self._probed: set[int] = set()
         self._overdue: dict[int, asyncio.Task[None]] = {}

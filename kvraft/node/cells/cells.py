@@ -7,9 +7,12 @@ import contextvars
 import secrets
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence, Set
+from collections.abc import Awaitable, Callable, Set
 from contextlib import suppress
-from typing import Protocol, TypeVar
+from traceback import extract_tb
+from typing import TypeVar
+
+import structlog
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
@@ -17,12 +20,8 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import (
-    DescribeResponse,
-    HandOverRequest,
-    HandOverResponse,
     ReadRowsRequest,
     ReadRowsResponse,
-    TunnelRequest,
 )
 from kvraft.machine import shards
 from kvraft.machine.cells import copies
@@ -34,13 +33,16 @@ from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.cells import host, router
 from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.endpoint import Endpoint
+from kvraft.node.cells.links import Links
 from kvraft.node.cells.local_node import LocalNode
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries
-from kvraft.node.cells.tunnel import Handler, Tunnel
+from kvraft.node.cells.tunnel import Handler
 from kvraft.node.initial_members import AddressBook
-from kvraft.node.proposals import OnAnswer
+from kvraft.node.proposals import OnAnswer, size_refusal
 from kvraft.raft.configuration import Configuration
+from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
 
@@ -48,35 +50,11 @@ T = TypeVar("T")
 _REFRESH_S = 0.05
 """How long a retry waits for the map of cell 0."""
 
-
-class Links(Protocol):
-    """Calls to other cells. Each makes one attempt, and raises RequestError."""
-
-    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool) -> Answer: ...
-
-    async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse: ...
-
-    async def describe(self, cell_id: int) -> DescribeResponse: ...
-
-    async def tunnel(self, cell_id: int, first: TunnelRequest) -> Tunnel: ...
-
-    async def hand_over(self, cell_id: int, request: HandOverRequest) -> HandOverResponse: ...
-
-    def backup(self, cell_id: int) -> AsyncGenerator[bytes, None]:
-        """Yields the encoded parts of the backup of a cell that is held."""
-        ...
-
-    def failing_since_s(self, cell_id: int) -> float | None:
-        """Returns since when every call to a cell has failed, by the monotonic clock."""
-        ...
-
-    def introduce(self, cell_id: int, peer_addresses: Sequence[str]) -> None:
-        """Uses these addresses for a cell until the map's entry for it changes."""
-        ...
+_log = structlog.get_logger(__name__)
 
 
 class Cells:
-    """Implements `router.RoutingHost`."""
+    """Implements `host.RoutingHost`."""
 
     links: Links
     """Set by the server before the node serves."""
@@ -206,16 +184,36 @@ class Cells:
 
     # --- writes ---------------------------------------------------------------------------------
 
-    def submit(self, command: bytes, *, grows_state: bool, work: int, on_answer: OnAnswer) -> None:
+    def submit(
+        self,
+        command: bytes,
+        *,
+        grows_state: bool,
+        work: int,
+        traces: tuple[str, ...] = (),
+        options: ListOptions = DEFAULT_OPTIONS,
+        on_answer: OnAnswer,
+    ) -> None:
         """Applies a client's command in the cells that own its parts."""
+        router.Write(
+            self,
+            command,
+            grows_state=grows_state,
+            work=work,
+            traces=traces,
+            options=options,
+            on_answer=on_answer,
+        ).start()
 
-        async def run() -> None:
-            try:
-                on_answer(await router.route(self, command, grows_state=grows_state, work=work))
-            except RequestError as error:
-                on_answer(error)
-
-        self.spawn(run())
+    def report(self, error: Exception) -> RequestError:
+        if isinstance(error, RequestError):
+            return error
+        if isinstance(error, StorageError):
+            self._node.fail(error)
+        # The exception's message may contain user data.
+        frames = [f"{each.filename}:{each.lineno} {each.name}" for each in extract_tb(error.__traceback__)]
+        _log.error("routing failed unexpectedly", error=type(error).__name__, frames=frames)
+        return RequestError.of(Reason.INTERNAL, "unexpected error; see the server log for details")
 
     def spawn(self, call: Awaitable[None]) -> asyncio.Task[None]:
         """Runs a call in the background."""
@@ -223,8 +221,8 @@ class Cells:
         async def run() -> None:
             try:
                 await call
-            except Exception as error:  # noqa: BLE001 - a storage error or a bug, which stops the node
-                self._node.fail(error)
+            except Exception as error:  # noqa: BLE001 - nobody else would learn of it
+                self.report(error)
 
         task = asyncio.get_running_loop().create_task(run(), context=contextvars.Context())
         self._tasks.add(task)
@@ -241,11 +239,15 @@ class Cells:
     def revision(self) -> int:
         return self._node.revision
 
-    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+    async def propose(
+        self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0, traces: tuple[str, ...] = ()
+    ) -> Answer:
         if cell_id == self.cell_id:
-            return await self.endpoint.propose(command, grows_state=grows_state, work=work)
+            return await self.endpoint.propose(command, grows_state=grows_state, work=work, traces=traces)
+        if (refusal := size_refusal(command)) is not None:  # the link would fail as if the cell were down
+            raise refusal
         return await self.breaker.call(
-            cell_id, lambda: self.links.propose(cell_id, command, grows_state=grows_state)
+            cell_id, lambda: self.links.propose(cell_id, command, grows_state=grows_state, traces=traces)
         )
 
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
@@ -284,9 +286,8 @@ class Cells:
     def random_key() -> bytes:
         return secrets.token_bytes(16)
 
-    @staticmethod
-    async def together(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
-        await (calls[0]() if len(calls) == 1 else asyncio.gather(*(call() for call in calls)))
+    def time_ms(self) -> int:
+        return self._node.time_ms()
 
     async def wait(self, seconds: float) -> None:
         with suppress(TimeoutError):

@@ -33,7 +33,9 @@ class Endpoint:
         leader = None if leader_id is None else self._node.members.member(leader_id)
         return "" if leader is None else self.address_book.addresses_of(leader).peer_address
 
-    async def propose(self, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+    async def propose(
+        self, command: bytes, *, grows_state: bool, work: int = 0, traces: tuple[str, ...] = ()
+    ) -> Answer:
         """Proposes a command in this cell, without routing it."""
         done: asyncio.Future[Answer | RequestError] = asyncio.get_running_loop().create_future()
 
@@ -43,7 +45,12 @@ class Endpoint:
 
         node = self._node
         node.replica.submit(
-            command, grows_state=grows_state, now_ms=node.now_ms(), on_answer=on_answer, work=work
+            command,
+            grows_state=grows_state,
+            now_ms=node.now_ms(),
+            on_answer=on_answer,
+            work=work,
+            traces=traces,
         )
         node.gather()
         if isinstance(answer := await done, RequestError):

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar
 
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.node.cells.retry import RetryHost
 from kvraft.node.refusals import request_error
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
@@ -36,7 +40,9 @@ class Host(Protocol):
         """Returns the newest map that this node knows, which must not be changed."""
         ...
 
-    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+    async def propose(
+        self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0, traces: tuple[str, ...] = ()
+    ) -> Answer:
         """Returns the result of a command, even a failure. This node's state includes one of its own cell."""
         ...
 
@@ -75,6 +81,30 @@ class Host(Protocol):
 
     async def wait(self, seconds: float) -> None:
         """Waits until the map, the auth rows, a move or the outbox may have changed, or for this long."""
+        ...
+
+
+class RoutingHost(Host, RetryHost, Protocol):
+    """A node that accepts clients' writes."""
+
+    proxied: Counter[str]
+
+    def serves_shard(self, shard: int) -> bool: ...
+
+    def time_ms(self) -> int:
+        """Returns this cell's replicated time."""
+        ...
+
+    def random_key(self) -> bytes:
+        """Returns 16 random bytes."""
+        ...
+
+    def spawn(self, call: Awaitable[None]) -> asyncio.Task[None]:
+        """Runs a call in the background."""
+        ...
+
+    def report(self, error: Exception) -> RequestError:
+        """Returns what a client may know of an exception. Logs a bug; a storage error stops the node."""
         ...
 
 

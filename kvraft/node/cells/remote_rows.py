@@ -18,6 +18,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.machine import shards
+from kvraft.machine.cells.foreign import without_content
 from kvraft.node.cells.host import Host
 from kvraft.storage.interfaces import StateReader
 
@@ -49,23 +50,43 @@ class RemoteRows:
         """Returns the result of the first run that lacks nothing. Raises RequestError, or what it raises."""
         self.unavailable = set()
         for _ in range(ROUNDS_MAX):
-            self._missing_keys, self._missing_ranges, self.used = {}, {}, {}
-            try:
-                result = read(self)
-            except (RequestError, AssertionError):
-                if not self._missing_keys and not self._missing_ranges:
-                    raise
-            else:
-                if not self._missing_keys and not self._missing_ranges:
-                    return result
-            missing = ReadRowsRequest(keys=self._missing_keys)
-            for (start, end, reverse), limit in self._missing_ranges.items():
-                missing.ranges.add(start=start, end=end, reverse=reverse, limit=limit)
+            results, missing = self._try(read)
+            if results:
+                return results[0]
             if is_optional:
                 await asyncio.gather(*(self._try_fetch(*each) for each in self._by_cell(missing).items()))
             else:
                 await self._fetch(missing)
         raise RequestError.of(Reason.OVERLOADED, "the request reads too much from other cells")
+
+    def note_missing(
+        self, read: Callable[[StateReader], object], requests: dict[int, ReadRowsRequest]
+    ) -> list[int]:
+        """Runs a read once. Adds the rows that it lacks to the requests by cell, and returns those cells."""
+        by_cell = self._by_cell(self._try(read)[1])
+        for cell_id, request in by_cell.items():
+            requests.setdefault(cell_id, ReadRowsRequest()).MergeFrom(request)
+        return list(by_cell)
+
+    def add(self, request: ReadRowsRequest, response: ReadRowsResponse) -> None:
+        """Makes fetched rows readable."""
+        self._rows.update((row.key, row.value if row.HasField("value") else None) for row in response.rows)
+        for wanted, page in zip(request.ranges, response.pages, strict=False):
+            self._pages[wanted.start, wanted.end, wanted.reverse] = page
+
+    def _try(self, read: Callable[[StateReader], T]) -> tuple[list[T], ReadRowsRequest]:
+        """Returns the result of one run if it lacks nothing, and what it lacks."""
+        self._missing_keys, self._missing_ranges, self.used = {}, {}, {}
+        results = []
+        try:
+            results.append(read(self))
+        except (RequestError, AssertionError):
+            if not self._missing_keys and not self._missing_ranges:
+                raise
+        missing = ReadRowsRequest(keys=self._missing_keys)
+        for (start, end, reverse), limit in self._missing_ranges.items():
+            missing.ranges.add(start=start, end=end, reverse=reverse, limit=limit)
+        return ([] if missing.keys or missing.ranges else results), missing
 
     def _is_local(self, key: bytes) -> bool:
         shard, table = shards.location(key), self._host.state.get(shards.TABLE)
@@ -122,12 +143,7 @@ class RemoteRows:
 
     async def _fetch(self, missing: ReadRowsRequest) -> None:
         for cell_id, request in self._by_cell(missing).items():
-            response = await self._host.read_rows(cell_id, request)
-            self._rows.update(
-                (row.key, row.value if row.HasField("value") else None) for row in response.rows
-            )
-            for wanted, page in zip(request.ranges, response.pages, strict=False):
-                self._pages[wanted.start, wanted.end, wanted.reverse] = page
+            self.add(request, await self._host.read_rows(cell_id, request))
 
 
 def _locations(request: ReadRowsRequest) -> Iterable[int | None]:
@@ -144,16 +160,18 @@ def serve(state: StateReader, request: ReadRowsRequest) -> ReadRowsResponse:
         if bytes_left <= 0:
             return response
         row = state.get(key)
+        row = without_content(key, row) if row and request.without_contents else row
         response.rows.add(key=key, value=row)
         bytes_left -= len(key) + len(row or b"")
     for each in request.ranges:
         if bytes_left <= 0:
             break
         page = response.pages.add()
-        for key, row in state.scan(each.start, each.end, reverse=each.reverse):
+        for key, stored in state.scan(each.start, each.end, reverse=each.reverse):
             if len(page.rows) == each.limit or bytes_left <= 0:
                 page.more = True
                 break
+            row = without_content(key, stored) if request.without_contents else stored
             page.rows.add(key=key, value=row)
             bytes_left -= len(key) + len(row)
     return response

@@ -19,6 +19,8 @@ T = TypeVar("T")
 
 PATIENCE_S = 4.0
 """How long a call waits for its cell: longer than an election, and shorter than a client's deadline."""
+STALL_S = 0.25
+"""How long the other commands of a list wait for one that needs a slow cell."""
 _INTERNAL = (
     Reason.SHARD_MOVED,
     Reason.SHARD_MOVING,
@@ -61,10 +63,13 @@ class RetryHost(Protocol):
 class Retries:
     """The attempts of one call. They end `patience_s` after the first failure of the call or of its cell."""
 
-    def __init__(self, host: RetryHost, patience_s: float = PATIENCE_S) -> None:
+    def __init__(
+        self, host: RetryHost, patience_s: float = PATIENCE_S, *, since_s: float | None = None
+    ) -> None:
+        """`since_s` replaces the time of the first failure."""
         self._host = host
         self._patience_s = patience_s
-        self._failing_since_s: float | None = None
+        self._failing_since_s = since_s
 
     async def run(self, attempt: Callable[[], Awaitable[T]], *, is_idempotent: bool = True) -> T:
         """Returns the result of the first attempt that succeeds. An attempt with an unknown outcome is

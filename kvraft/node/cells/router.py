@@ -1,274 +1,475 @@
-"""Sends each command of a write to the cell that owns it, and repeats it until that cell has applied it.
+"""Applies each command of a write in the cell that owns it.
 
-Repeating is safe in any cell and across a move: a send is deduplicated by its message ID, and every other
-command by a `shard_key`, which is derived from the request ID. Both records move with the shard. The commands
-for cell 0 are applied first, under the request ID itself.
+    _begin      checks the idempotency key, and applies the commands for cell 0 under the request ID
+    _prepare    attaches the rows that the other commands read in other shards (`foreign_rows`)
+    _advance    gathers the prepared commands of each cell into one list
+    _propose    applies that list; refused and lost commands are retried (`retry`)
+    _finish     records their results
+
+Each cell, and each retry, has a task of its own. So a command waits only for the cells that it needs, and for
+earlier commands of the same user or group (`parts`). For the first `STALL_S` the steps also wait for each
+other, so that a list is normally applied in its order, with one log entry in each cell.
 """
 
 from __future__ import annotations
 
-import hashlib
-from collections import Counter
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol
+from functools import partial
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import plain, shards
-from kvraft.machine.cells import directory, earlier_keys, routing
-from kvraft.machine.machine import read_memory
-from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
-from kvraft.machine.users import commands
-from kvraft.node.cells.host import Host
-from kvraft.node.cells.remote_rows import RemoteRows
-from kvraft.node.cells.retry import Retries, RetryHost, in_doubt
+from kvraft.machine import plain
+from kvraft.machine.cells import routing
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.shards import FEED, HOME
+from kvraft.machine.users.commands import reads_of
+from kvraft.node.cells import feeds, request_ids
+from kvraft.node.cells.foreign_rows import ForeignRows
+from kvraft.node.cells.host import RoutingHost
+from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage
+from kvraft.node.cells.retry import STALL_S, TRANSIENT, Retries, in_doubt
+from kvraft.node.proposals import OnAnswer
 from kvraft.node.refusals import request_error
-from kvraft.v1 import push_pb2
 
+LIST_BYTES_MAX = 1 << 20
+"""Of the commands of one proposal, with their foreign rows. A larger command is proposed alone."""
 _ELSEWHERE = (Reason.SHARD_MOVED, Reason.SHARD_MOVING)
+_COMMUTATIVE = ("open_session", "mark_read")
+"""No later command depends on these, so they hold none back while they wait for another cell."""
 
 
-class RoutingHost(Host, RetryHost, Protocol):
-    """A node that accepts clients' writes."""
+def _answers(answer: Answer) -> Sequence[Answer]:
+    return answer.result.answers if isinstance(answer.result, ListResult) else (answer,)
 
-    proxied: Counter[str]
 
-    def random_key(self) -> bytes:
-        """Returns 16 random bytes."""
-        ...
-
-    async def together(self, calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
-        """Runs calls concurrently."""
-        ...
+def _reason(answer: Answer) -> Reason | None:
+    return answer.result.reason if isinstance(answer.result, Failed) else None
 
 
 def has_moved(answer: Answer) -> bool:
     """Returns whether a command, or one in its list, was refused because another cell owns it."""
-    parts = answer.result.answers if isinstance(answer.result, ListResult) else (answer,)
-    return any(isinstance(each.result, Failed) and each.result.reason in _ELSEWHERE for each in parts)
+    return any(_reason(each) in _ELSEWHERE for each in _answers(answer))
 
 
 def is_numbered_and_moved(data: bytes, answer: Answer) -> bool:
     """Returns whether a request that was proposed just before the cluster became sharded must be routed."""
-    command = Command.FromString(data)
-    return bool(command.client_id or command.idempotency_key) and has_moved(answer)
+    return request_ids.has_id(Command.FromString(data)) and has_moved(answer)
 
 
-async def route(host: RoutingHost, data: bytes, *, grows_state: bool, work: int = 0) -> Answer:
-    """Applies an encoded `Command` in the cells that own its parts. Raises RequestError."""
-    return await _Write(host, data, grows_state, work).run()
+class Write:
+    """An encoded `Command` on its way. `on_answer` is called once."""
 
-
-class _Write:
-    def __init__(self, host: RoutingHost, data: bytes, grows_state: bool, work: int) -> None:
+    def __init__(
+        self,
+        host: RoutingHost,
+        data: bytes,
+        *,
+        grows_state: bool,
+        work: int,
+        traces: tuple[str, ...],
+        options: ListOptions,
+        on_answer: OnAnswer,
+    ) -> None:
         self._host = host
         self._data = data
-        self._grows_state = grows_state
-        self._command = command = Command.FromString(data)
-        self._is_list = command.HasField("list")
-        self._parts = list(command.list.commands) if self._is_list else [command]
-        self._work = work / len(self._parts)
-        self._prepared: dict[int, Command] = {}
-        self._shards: list[int | None] = []
-        for at, scanned in enumerate(plain.of_command(data, len(self._parts))):
+        self._request = request = Command.FromString(data)
+        self._is_list, self._has_id = request.HasField("list"), request_ids.has_id(request)
+        self._grows_state, self._work, self._traces = grows_state, work, traces
+        self._options, self._order = options, options.order or Order()
+        self._on_answer: OnAnswer | None = on_answer
+        self._retries = Retries(host, since_s=host.now_s())
+        self._parts: list[Part] = []
+        self._open: list[Part] = []
+        """Those without an outcome, as of the last `_advance`."""
+        self._unprepared: list[Part] = []
+        """Those that have yet to be given to `_prepare`."""
+        self._at_home: list[Part] = []
+        """Those whose result comes from cell 0, or may."""
+        self._has_stored_results = False
+        """Whether any command of a shard is not a send."""
+        self._holds = 0
+        """Running steps that precede the first proposal."""
+        self._is_stalled = options.is_unordered
+        """Whether the commands have stopped waiting for each other."""
+        self._stall_timer: asyncio.TimerHandle | None = None
+        self._has_proposed = False
+        self._busy_cells: set[int] = set()
+        self._reported_open = -1
+        self._turns: dict[Callable[[], None], None] = {}
+        """The `_advance` of other writes whose commands may have been waiting for ours."""
+
+    def start(self) -> None:
+        self._guarded(self._start)
+
+    def _start(self) -> None:
+        request, advance = self._request, partial(self._guarded, self._advance)
+        commands = request.list.commands[:] if self._is_list else [request]
+        for position, scanned in enumerate(plain.of_command(self._data, len(commands))):
             if self._is_list and isinstance(scanned, plain.Outgoing):  # needs no key and no foreign rows
-                self._prepared[at] = self._parts[at]
-                self._shards.append(shard_of(scanned.user_id))
+                part = Part(commands[position], shard_of(scanned.user_id), scanned.user_id, advance)
+                part.stage = Stage.READY
             else:
-                self._shards.append(routing.shard_of_command(self._parts[at]))
-        self._has_id = bool(command.client_id or command.idempotency_key)
-        self._answers: dict[int, Answer] = {}
-        self._errors: dict[int, RequestError] = {}
-        """Of the commands without an answer, the last error."""
-        self._in_doubt: set[int] = set()
+                part = self._new_part(commands[position], position, advance)
+            self._parts.append(part)
+            self._open.append(part)
+            if part.owner_id and not self._options.is_unordered:
+                self._order.append(part)
+        if self._may_predate_sharding():
+            self._at_home = [each for each in self._parts if not _is_send(each)]
+            for part in self._at_home:
+                part.stage = Stage.PREPARING
+        self._unprepared = [
+            each for each in self._parts if each.stage is Stage.PREPARING and each.shard != HOME
+        ]
+        if self._at_home or self._unprepared or self._claims_key():
+            self._hold(self._begin)
+        elif self._options.on_progress:
+            self._start_stall_timer()
+        self._advance()
 
-    async def run(self) -> Answer:
-        host, routed = (
-            self._host,
-            [at for at, shard in enumerate(self._shards) if shard not in (None, shards.HOME)],
+    def _new_part(self, command: Command, position: int, advance: Callable[[], None]) -> Part:
+        shard = routing.shard_of_command(command)
+        if shard is None or shard == HOME:
+            self._at_home.append(part := Part(command, HOME, "", advance))
+            return part
+        if not self._is_list:
+            command = Command(user_data=command.user_data)
+        part = Part(command, shard, routing.owner_of(command.user_data), advance)
+        if not _is_send(part) and not request_ids.is_empty_acknowledgement(command):
+            part.is_idempotent = self._has_id
+            if self._has_id:
+                command.shard_key = request_ids.shard_key(self._request, position)
+        if reads_of(command.user_data) is None:
+            part.stage = Stage.READY
+        self._has_stored_results |= not _is_send(part)
+        return part
+
+    # --- before the commands are routed ---------------------------------------------------------
+
+    def _may_predate_sharding(self) -> bool:
+        return self._has_stored_results and request_ids.may_predate_sharding(self._host.state, self._request)
+
+    def _claims_key(self) -> bool:
+        """A claim would reorder the key-value batches of a stream, and libraries never reuse their keys."""
+        return (
+            bool(self._request.idempotency_key)
+            and not (self._is_list and self._at_home)
+            and not all(request_ids.is_empty_acknowledgement(each.command) for each in self._parts)
         )
-        if not routed and not self._has_id and shards.HOME not in self._shards:
-            return await host.propose(host.cell_id, self._data, grows_state=self._grows_state)
-        if len(routed) < len(self._parts) or self._may_have_answer():
-            answer = await self._at_home(has_routed=bool(routed))
-            if not has_moved(answer):
-                return answer
-            answers = answer.result.answers if isinstance(answer.result, ListResult) else (answer,)
-            self._answers = {at: each for at, each in enumerate(answers) if not has_moved(each)}
-        await self._in_shards([at for at in routed if at not in self._answers])
-        return self._result()
 
-    def _may_have_answer(self) -> bool:
-        """Returns whether cell 0 may have applied this request before the cluster was sharded."""
-        command, state = self._command, self._host.state
-        if not self._has_id or len(self._prepared) == len(self._parts):
-            return False
-        if all(part.user_data.HasField("send_message") for part in self._parts):
-            return False
-        cell = shards.cell(state)
-        assert cell is not None, "only a cell routes"
-        if command.client_id:
-            return command.client_id < cell.since_revision
-        return earlier_keys.are_remembered(state, read_memory(state)[1]) and earlier_keys.may_contain(
-            state, command.principal, command.idempotency_key
-        )
-
-    async def _at_home(self, *, has_routed: bool) -> Answer:
-        data, is_repeatable = self._data, self._has_id or has_routed
-        if has_routed and not self._has_id:
-            # Cell 0 applies no user data under a request ID.
-            self._command.idempotency_key = self._host.random_key()
-            data = self._command.SerializeToString()
-
-        async def attempt() -> Answer:
-            self._host.proxied["write"] += self._host.cell_id != 0
-            return await self._host.propose(0, data, grows_state=self._grows_state)
-
-        if self._host.cell_id == 0:
-            return await attempt()
-        return await Retries(self._host).run(attempt, is_idempotent=is_repeatable)
-
-    async def _in_shards(self, pending: list[int]) -> None:
-        host, retries = self._host, Retries(self._host)
-        for at in pending:
-            if self._shards[at] == shards.FEED:
-                await self._in_feeds(at)
-        pending = [at for at in pending if self._shards[at] != shards.FEED]
-        while pending:
-            owners, by_cell = host.shard_map().owners, dict[int, list[int]]()
-            for at in pending:
-                by_cell.setdefault(owners[self._shards[at] or 0], []).append(at)
-            retried: list[int] = []
-            await host.together(
-                [self._attempt_of(cell_id, each, retried, retries) for cell_id, each in by_cell.items()]
-            )
-            pending = sorted(retried)
-
-    def _attempt_of(
-        self, cell_id: int, positions: list[int], retried: list[int], retries: Retries
-    ) -> Callable[[], Awaitable[None]]:
-        async def back_off(failed: list[int], error: RequestError) -> None:
-            if error.applied == "unknown":
-                self._in_doubt.update(failed)
-            try:
-                await retries.back_off(error)
-                retried.extend(failed)
-            except RequestError as final:
-                self._errors.update(dict.fromkeys(failed, final))
-
-        async def attempt() -> None:
-            try:
-                answers = await self._propose(cell_id, positions)
-            except RequestError as error:
-                await back_off(positions, error)
+    async def _begin(self) -> None:
+        if self._claims_key():
+            refusal = await request_ids.claim_key(self._host, self._request, self._data, self._grows_state)
+            if refusal is not None:
+                self._respond(refusal)
                 return
-            moved = []
-            for at, answer in zip(positions, answers, strict=True):
-                if has_moved(answer):
-                    moved.append(at)
-                elif isinstance(answer.result, Failed) and answer.result.reason is Reason.TOO_MUCH_WORK:
-                    retried.append(at)
-                else:
-                    self._answers[at] = answer
-            if moved:
-                await back_off(moved, RequestError.of(Reason.SHARD_MOVED))
+        if self._is_stalled:
+            self._prepare_unless_held()
+        elif self._options.on_progress or any(part.shard != HOME for part in self._parts):
+            self._start_stall_timer()
+        if self._at_home:
+            await self._apply_at_home()
+            self._at_home = []
+        self._prepare_unless_held()
 
-        return attempt
+    async def _apply_at_home(self) -> None:
+        host, parts, data = self._host, self._at_home, self._data
+        is_whole = len(parts) == len(self._parts)
+        if not self._has_id and not is_whole:
+            data = self._list_of(parts)
+        is_of_any_cell = all(routing.shard_of_command(part.command) is None for part in parts)
+        cell_id = host.cell_id if is_of_any_cell and is_whole and not self._has_id else 0
+        attempt = partial(self._call, cell_id, data, len(parts))
+        try:
+            if is_whole and cell_id == host.cell_id:
+                answer = await attempt()  # as in an unsharded cluster, where the client retries
+            else:
+                answer = await self._retries.run(attempt, is_idempotent=self._has_id)
+        except RequestError as error:
+            if error.reason in TRANSIENT:
+                self._fail(parts, error, cell_id)
+            else:
+                self._refuse(parts, error)
+            return
+        if self._is_list and not isinstance(answer.result, ListResult):
+            self._refuse(parts, answer)
+            return
+        # Cell 0 refuses the commands of shards, unless it has their results from before sharding.
+        asked = set(parts)
+        for part, each in zip(self._parts if self._has_id else parts, _answers(answer), strict=True):
+            is_awaited = part in asked or (
+                part.stage is Stage.READY and _reason(each) is not Reason.TOO_MUCH_WORK
+            )
+            if part.shard == HOME or (is_awaited and not has_moved(each)):
+                self._settle(part, each)
 
-    async def _propose(self, cell_id: int, positions: list[int]) -> Sequence[Answer]:
-        await self._prepare([at for at in positions if at not in self._prepared])
-        return await self._propose_parts(cell_id, [self._prepared[at] for at in positions])
+    def _refuse(self, parts: list[Part], refusal: Outcome) -> None:
+        """Fails the whole request, or only `parts` if others may have been applied."""
+        if not self._has_proposed and not self._options.is_unordered:
+            self._respond(refusal)
+        for part in parts:
+            self._settle(part, refusal)
 
-    async def _propose_parts(self, cell_id: int, parts: list[Command]) -> Sequence[Answer]:
-        command = self._command
-        listed = Command(
-            principal=command.principal,
-            is_operator=command.is_operator,
-            rights_revision=command.rights_revision,
-        )
-        listed.list.commands.extend(parts)
-        self._host.proxied["write"] += cell_id != self._host.cell_id
-        answer = await self._host.propose(
-            cell_id,
-            listed.SerializeToString(),
-            grows_state=self._grows_state,
-            work=int(self._work * len(parts)),
-        )
+    def _start_stall_timer(self) -> None:
+        if not self._is_stalled:
+            self._stall_timer = asyncio.get_running_loop().call_later(STALL_S, self._guarded, self._stall)
+
+    def _stall(self) -> None:
+        self._is_stalled = True
+        self._prepare_unless_held()
+        self._advance()
+
+    # --- prepare --------------------------------------------------------------------------------
+
+    def _prepare_unless_held(self) -> None:
+        """Prepares the commands that need not wait for cell 0. A session may use a lease of the same list."""
+        at_home, held, due = set(self._at_home), list[Part](), list[Part]()
+        for part in self._unprepared:
+            is_held = part in at_home or (bool(at_home) and part.command.user_data.HasField("open_session"))
+            if part.outcome is None:
+                (held if is_held else due).append(part)
+        self._unprepared = held
+        if due:
+            self._hold(partial(self._prepare, due))
+
+    async def _prepare(self, parts: list[Part]) -> None:
+        """Makes commands ready for `_propose`, or fails them."""
+
+        def on_attached(attached: list[Part]) -> None:
+            for part in attached:
+                part.stage, part.may_be_overtaken = Stage.READY, False
+            self._advance()
+
+        def on_failed(failed: list[Part], error: RequestError, cell_id: int) -> None:
+            self._fail(failed, error, cell_id)
+            self._advance()
+
+        await ForeignRows(self._host, self._retries, on_attached, on_failed).attach(parts)
+
+    # --- propose --------------------------------------------------------------------------------
+
+    def _advance(self) -> None:
+        """Proposes what is due, and responds when nothing is left. Runs after every change."""
+        self._open = [part for part in self._open if part.outcome is None]
+        if self._on_answer is not None and not self._open:
+            if self._options.is_unordered and any(
+                isinstance(each.outcome, RequestError) for each in self._parts
+            ):
+                self._report()  # a result cannot hold the whole error
+            self._respond(self._result())
+        elif self._on_answer is not None and (self._is_stalled or not self._holds):
+            for cell_id, parts in self._due().items():
+                self._has_proposed = True
+                self._busy_cells.add(cell_id)
+                self._spawn(partial(self._in_cell, cell_id, parts))
+            self._report()
+        turns, self._turns = self._turns, {}
+        for turn in turns:
+            turn()
+
+    def _due(self) -> dict[int, list[Part]]:
+        """Takes the next list for each cell that has none in flight."""
+        host, owners = self._host, self._host.shard_map().owners
+        due, sizes, taken = dict[int, list[Part]](), dict[int, int](), set[Part]()
+        for part in self._open:
+            if part.stage is not Stage.READY:
+                self._let_overtake(part)
+            elif part.shard == FEED:
+                part.stage, self._has_proposed = Stage.BUSY, True
+                self._spawn(partial(self._in_feeds, part))
+            elif (cell_id := owners[part.shard]) not in self._busy_cells:
+                blocker, is_local = part.blocker(), cell_id == host.cell_id
+                if not (blocker is None or blocker in taken or (is_local and blocker.stage is Stage.LOCAL)):
+                    continue
+                sizes[cell_id] = sizes.get(cell_id, 0) + part.command.ByteSize()
+                if cell_id not in due or sizes[cell_id] <= LIST_BYTES_MAX:
+                    part.stage = Stage.LOCAL if is_local and host.serves_shard(part.shard) else Stage.BUSY
+                    due.setdefault(cell_id, []).append(part)
+                    taken.add(part)
+                    if part.later is not None and part.stage is Stage.LOCAL:
+                        self._wake_followers(part)
+        return due
+
+    def _let_overtake(self, part: Part) -> None:
+        if part.stage is Stage.PREPARING and not part.may_be_overtaken:
+            part.may_be_overtaken = part.command.user_data.WhichOneof("command") in _COMMUTATIVE
+            if part.may_be_overtaken:
+                self._wake_followers(part)
+
+    async def _in_cell(self, cell_id: int, parts: list[Part]) -> None:
+        try:
+            answers = await self._propose(cell_id, parts)
+        except RequestError as error:
+            self._busy_cells.remove(cell_id)
+            self._retry(cell_id, parts, error)
+            return
+        self._busy_cells.remove(cell_id)
+        applied, moved = [], []
+        for part, answer in zip(parts, answers, strict=True):
+            if (reason := _reason(answer)) in _ELSEWHERE:
+                moved.append(part)
+            elif reason is Reason.TOO_MUCH_WORK:
+                part.stage = Stage.READY
+            else:
+                applied.append((part, answer))
+        self._retry(cell_id, moved, RequestError.of(Reason.SHARD_MOVED))
+        await self._finish(applied)
+
+    async def _propose(self, cell_id: int, parts: list[Part]) -> Sequence[Answer]:
+        """Makes one attempt. Raises RequestError."""
+        answer = await self._call(cell_id, self._list_of(parts), len(parts))
         if isinstance(answer.result, Failed):
             raise request_error(answer.result)
-        assert isinstance(answer.result, ListResult), answer
-        return answer.result.answers
+        return _answers(answer)
 
-    async def _prepare(self, positions: list[int]) -> None:
-        """Adds the shard key and the foreign rows to each command."""
-        rows = RemoteRows(self._host, is_fresh=False)
-        for at in positions:
-            part = self._parts[at] if self._is_list else Command(user_data=self._command.user_data)
-            if not part.user_data.HasField("send_message"):
-                part.shard_key = self._shard_key(at)
-            if (reads := commands.reads_of(part.user_data)) is not None:
-                await rows.run(reads)
-                for key, row in rows.used.items():
-                    part.foreign_rows.add(key=key, value=row)
-            self._prepared[at] = part
-
-    def _shard_key(self, position: int) -> bytes:
-        command = self._command
-        if not self._has_id:
-            return self._host.random_key()
-        name = command.principal.encode()
-        request_id = b"%d %d %d %d %b%b" % (
-            position,
-            command.client_id,
-            command.sequence,
-            len(name),
-            name,
-            command.idempotency_key,
+    def _list_of(self, parts: list[Part]) -> bytes:
+        request = self._request
+        listed = Command(
+            principal=request.principal,
+            is_operator=request.is_operator,
+            rights_revision=request.rights_revision,
         )
-        return hashlib.sha256(request_id).digest()[:16]
+        listed.list.commands.extend([part.command for part in parts])
+        return listed.SerializeToString()
 
-    async def _in_feeds(self, at: int) -> None:
-        """Each cell has its own push feed. A lease comes from the first that has entries."""
-        user_data, shard_map = self._parts[at].user_data, self._host.shard_map()
-        part, kind = Command(user_data=user_data), user_data.WhichOneof("command") or ""
-        is_lease = user_data.HasField("lease_push_entries")
-        if is_lease:
-            cell_ids = [cell.cell_id for cell in directory.live_cells(shard_map)]
-            first = self._host.random_key()[0] % len(cell_ids)
-            cell_ids = cell_ids[first:] + cell_ids[:first]
-        else:
-            results = user_data.acknowledge_push_entries.results
-            cell_ids = sorted({shard_map.owners[shard_of(each.user_id)] for each in results})
-        acknowledged = 0
-        for cell_id in cell_ids:
+    async def _call(self, cell_id: int, data: bytes, commands: int) -> Answer:
+        host, work = self._host, self._work * commands // len(self._parts)
+        host.proxied["write"] += cell_id != host.cell_id
+        return await host.propose(
+            cell_id, data, grows_state=self._grows_state, work=work, traces=self._traces
+        )
+
+    def _retry(self, cell_id: int, parts: list[Part], error: RequestError) -> None:
+        """Makes commands ready again after a backoff, or fails them."""
+
+        async def back_off() -> None:
             try:
-                (answer,) = await self._propose_parts(cell_id, [part])
-            except RequestError as error:
-                self._errors[at] = error  # its entries return when their lease ends
-                if error.applied == "unknown":
-                    self._in_doubt.add(at)
-                continue
-            self._answers[at] = answer
-            response = answer.result.response if isinstance(answer.result, UserDataResult) else None
-            if isinstance(response, push_pb2.AcknowledgePushEntriesResponse):
-                acknowledged += response.acknowledged
-                total = push_pb2.AcknowledgePushEntriesResponse(acknowledged=acknowledged)
-                self._answers[at] = Answer(answer.revision, UserDataResult(kind, total))
-            elif not isinstance(response, push_pb2.LeasePushEntriesResponse) or response.entries:
-                return
+                await self._retries.back_off(error)
+            except RequestError as final:
+                self._fail(retried, final, cell_id)
+            else:
+                for part in retried:
+                    part.stage = Stage.READY
 
-    def _result(self) -> Answer:
-        failures = {at: self._failure(at) for at in range(len(self._parts)) if at not in self._answers}
-        if not self._answers:
-            raise max(failures.values(), key=lambda error: error.applied == "unknown")
+        retried = []
+        for part in parts:
+            part.stage = Stage.BUSY
+            part.is_in_doubt |= error.applied == "unknown"
+            if part.is_in_doubt and not part.is_idempotent:
+                self._fail([part], error, cell_id)
+            else:
+                retried.append(part)
+        if retried:
+            self._spawn(back_off)
+
+    async def _in_feeds(self, part: Part) -> None:
+        async def propose(cell_id: int) -> Answer:
+            attempt = partial(self._propose, cell_id, [part])
+            return (await self._retries.run(attempt, is_idempotent=part.is_idempotent))[0]
+
+        try:
+            self._settle(part, await feeds.apply(self._host, part.command, propose))
+        except RequestError as error:
+            self._settle(part, error)
+
+    # --- finish ---------------------------------------------------------------------------------
+
+    async def _finish(self, applied: list[tuple[Part, Answer]]) -> None:
+        """Completes the commands that one cell has applied. Their callers wait until they are settled."""
+        for part, answer in applied:
+            self._settle(part, answer)
+
+    def _fail(self, parts: list[Part], error: RequestError, cell_id: int) -> None:
+        for part in parts:
+            part.unavailable_cell = cell_id if error.reason in TRANSIENT else None
+            self._settle(part, in_doubt(error) if part.is_in_doubt else error)
+
+    def _settle(self, part: Part, outcome: Outcome) -> None:
+        if part.outcome is None:
+            part.outcome, part.stage = outcome, Stage.DONE
+            if part.later is not None:
+                self._wake_followers(part)
+            self._order.remove(part)
+
+    def _wake_followers(self, part: Part) -> None:
+        for follower in part.followers():
+            if follower.on_turn is not part.on_turn:
+                self._turns[follower.on_turn] = None
+
+    def _report(self) -> None:
+        on_progress, open_count, own_cell = self._options.on_progress, len(self._open), self._host.cell_id
+        if on_progress is None or not self._is_stalled or open_count == self._reported_open:
+            return
+        if open_count == len(self._parts) and (
+            own_cell in self._busy_cells or (self._at_home and not own_cell)
+        ):
+            return  # this cell is merely busy, and the caller should not send more
+        self._reported_open = open_count
+        on_progress([part.outcome for part in self._parts])
+
+    def _result(self) -> Outcome:
+        host, parts = self._host, self._parts
+        answers = [part.outcome for part in parts if isinstance(part.outcome, Answer)]
+        failures = [part.outcome for part in parts if isinstance(part.outcome, RequestError)]
         if not self._is_list:
-            return self._answers[0]
-        revision = max(answer.revision for answer in self._answers.values())
-        for at, error in failures.items():
-            self._answers[at] = Answer(revision, Failed(error.reason))
-        return Answer(revision, ListResult(tuple(self._answers[at] for at in range(len(self._parts)))))
+            return answers[0] if answers else failures[0]
+        if failures:
+            worst = max(failures, key=lambda error: error.applied == "unknown")
+            is_elsewhere = all(part.unavailable_cell not in (None, host.cell_id) for part in parts)
+            if not answers and not (self._options.on_progress and is_elsewhere):
+                return worst
+            if self._has_id and host.node_refusal is not None:
+                return in_doubt(worst)  # so that the client retries at another node
+        revision = max((answer.revision for answer in answers), default=host.revision)
+        return Answer(revision, ListResult(tuple(_answer_of(part, revision) for part in parts)))
 
-    def _failure(self, at: int) -> RequestError:
-        return in_doubt(self._errors[at]) if at in self._in_doubt else self._errors[at]
+    def _respond(self, outcome: Outcome) -> None:
+        on_answer, self._on_answer = self._on_answer, None
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
+        if on_answer is not None:
+            for part in self._open:
+                self._settle(part, outcome)
+            on_answer(outcome)
+
+    # --- tasks ----------------------------------------------------------------------------------
+
+    def _hold(self, step: Callable[[], Awaitable[None]]) -> None:
+        async def run() -> None:
+            await step()
+            self._holds -= 1
+
+        self._holds += 1
+        self._spawn(run)
+
+    def _spawn(self, step: Callable[[], Awaitable[None]]) -> None:
+        async def run() -> None:
+            try:
+                await step()
+            except Exception as error:  # noqa: BLE001 - fails this write only
+                self._respond(self._host.report(error))
+            self._guarded(self._advance)
+
+        self._host.spawn(run())
+
+    def _guarded(self, step: Callable[[], None]) -> None:
+        try:
+            step()
+        except Exception as error:  # noqa: BLE001 - fails this write only
+            self._respond(self._host.report(error))
+            self._advance()
+
+
+def _is_send(part: Part) -> bool:
+    return part.command.user_data.HasField("send_message")
+
+
+def _answer_of(part: Part, revision: int) -> Answer:
+    assert part.outcome is not None, "every command has ended"
+    if isinstance(part.outcome, Answer):
+        return part.outcome
+    metadata = () if part.unavailable_cell is None else (("cell_id", str(part.unavailable_cell)),)
+    return Answer(revision, Failed(part.outcome.reason, metadata=metadata))

@@ -19,6 +19,7 @@ from kvraft.node.cells import leading, router
 from kvraft.node.cells.cells import Cells
 from kvraft.node.erasures import Erasures
 from kvraft.node.expiry import LOOK_INTERVAL_MS, Expiry
+from kvraft.node.proposals import size_refusal
 from tests.sim.cells.links import Links
 from tests.unit.machine.plain_state import PlainState
 
@@ -194,6 +195,11 @@ class SimulatedCells(Cells):
     def random_key(self) -> bytes:
         return self._node.world.chance.randbytes(16)
 
+    def report(self, error: Exception):
+        if not isinstance(error, errors.RequestError):
+            self._node.world.fail(error)
+        return super().report(error)
+
     def cancel(self) -> None:
         for task in sorted(self._tasks, key=lambda each: int(each.get_name().rpartition("-")[2])):
             task.cancel()
@@ -299,7 +305,9 @@ class Node:
     def submit(self, command: bytes, *, grows_state: bool, on_answer: Callable, **_: object) -> None:
         """Proposes a command in this cell, like `Replica.submit`."""
         world, cell, later = self.world, self.cell, self.world.loop.call_later
-        if self.is_isolated or not cell.is_up:
+        if refusal := size_refusal(command):
+            on_answer(refusal)
+        elif self.is_isolated or not cell.is_up:
             later(0.1, on_answer, errors.no_leader(100))
         elif grows_state and world.loop.time() < cell.full_until_s:
             later(world.latency_s(), on_answer, errors.no_space())
@@ -321,7 +329,7 @@ class Node:
         self.follow(index)
         on_answer(answer if self.index >= index else errors.outcome_unknown("the leader changed"))
 
-    def write(self, command: bytes, on_answer: Callable) -> None:
+    def write(self, command: bytes, on_answer: Callable, **routing: object) -> None:
         """Accepts a client's write, like `kvraft.node.node.Node`."""
         cells = self.cells
 
@@ -331,14 +339,14 @@ class Node:
                 and isinstance(answer, Answer)
                 and router.is_numbered_and_moved(command, answer)
             ):
-                cells.submit(command, grows_state=True, work=0, on_answer=on_answer)
+                cells.submit(command, grows_state=True, work=0, on_answer=on_answer, **routing)
             else:
                 on_answer(answer)
 
         if cells.refusal:
             self.world.loop.call_later(0.1, on_answer, cells.refusal)
         elif cells.is_sharded:
-            cells.submit(command, grows_state=True, work=0, on_answer=on_answer)
+            cells.submit(command, grows_state=True, work=0, on_answer=on_answer, **routing)
         else:
             self.submit(command, grows_state=True, on_answer=on_local_answer)
 

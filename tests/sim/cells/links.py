@@ -7,22 +7,35 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer
+from kvraft.node.cells.request_ids import has_id
 from kvraft.node.cells.router import has_moved
 from kvraft.peers import cell_answers
 
 TIMEOUT_S = 0.6
 
 
+def _is_idempotent(data: bytes) -> bool:
+    """Returns whether a node may send a command twice. The network itself duplicates no call."""
+    command = Command.FromString(data)
+    return has_id(command) or all(
+        each.HasField("cell") or each.shard_key or each.user_data.HasField("send_message")
+        for each in command.list.commands or [command]
+    )
+
+
 class Links:
-    """Implements `kvraft.node.cells.cells.Links` for one node."""
+    """Implements `kvraft.node.cells.links.Links` for one node."""
 
     def __init__(self, world, cell_id: int) -> None:
         self._world, self._cell_id = world, cell_id
         self._failing_since_s: dict[int, float] = {}
 
-    async def propose(self, cell_id: int, command: bytes, *, grows_state: bool) -> Answer:
-        answer = await self._call(cell_id, lambda each: each.propose(command, grows_state=grows_state))
+    async def propose(self, cell_id: int, command: bytes, **options: object) -> Answer:
+        answer = await self._call(
+            cell_id, lambda each: each.propose(command, **options), may_repeat=_is_idempotent(command)
+        )
         return cell_answers.decode(cell_answers.encode(answer))
 
     async def read_rows(self, cell_id: int, request):
@@ -37,10 +50,17 @@ class Links:
     def introduce(self, cell_id: int, peer_addresses: Sequence[str]) -> None:
         """Cells have no addresses here."""
 
-    async def _call(self, cell_id: int, method: Callable[..., Awaitable], *, is_read: bool = False):
+    async def _call(
+        self,
+        cell_id: int,
+        method: Callable[..., Awaitable],
+        *,
+        is_read: bool = False,
+        may_repeat: bool = False,
+    ):
         world = self._world
         reply = world.loop.create_future()
-        is_duplicated = not is_read and world.strikes("duplicated call")
+        is_duplicated = may_repeat and world.strikes("duplicated call")
         is_cut = world.loop.time() < world.cut_until_s[self._cell_id, cell_id]
         if not is_cut and not world.strikes("lost call"):
             world.spawn(self._serve(cell_id, method, reply, hides_refusal=is_duplicated))

@@ -13,6 +13,7 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.node.cells.request_ids import is_empty_acknowledgement
 from kvraft.v1 import message_pb2
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.workload import DEVICES, STEADY, TEAM, request_of
@@ -28,9 +29,11 @@ def parts_of(answer: Answer) -> tuple[Answer, ...]:
 
 
 def _name(part: Command) -> bytes | None:
-    """Identifies a client's command wherever it is routed. Those of the push feed are not deduplicated."""
+    """Identifies a client's command wherever it is routed. None for one that may be applied again."""
     kind = part.WhichOneof("command")
     if kind not in ("user_data", "put", "grant_lease") or part.user_data.WhichOneof("command") in _FEED:
+        return None
+    if is_empty_acknowledgement(part):
         return None
     return getattr(part, kind).SerializeToString(deterministic=True)
 

@@ -14,7 +14,7 @@ from kvraft.machine.cells import commands, copies, directory, inbox, indexes, mo
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.core import outbox, timers
-from kvraft.node.cells import leading, mover, remote_rows, router
+from kvraft.node.cells import leading, mover, parts, remote_rows, router
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch
 
@@ -190,7 +190,7 @@ MUTANTS = (
     _mutant(
         "each cell grants its own lease IDs",
         _edit(routing.shard_of_command, "kind in _OF_EVERY_CELL", 'kind in (*_OF_EVERY_CELL, "grant_lease")'),
-        _edit(router._Write.run, "not self._has_id and ", ""),
+        _edit(router.Write._apply_at_home, " and is_whole and not self._has_id", ""),
     ),
     _mutant(
         "an import is reported to watchers",
@@ -206,17 +206,36 @@ MUTANTS = (
     ),
     _mutant(
         "a stored SHARD_MOVED is final",
-        _edit(router._Write.run, "if not has_moved(answer):", "if True:"),
+        _edit(router.Write._apply_at_home, " and not has_moved(each)", ""),
     ),
     _mutant("an erasure is not announced", _edit(residue.announce, "copy_notice(space, ", "(space, ")),
     _mutant(
         "an older map replaces a newer one",
         _edit(copies.copy_map, "version > directory", "version != directory"),
     ),
-    _mutant("a retry gets a new shard key", _edit(router._Write._shard_key, "not self._has_id", "True")),
+    _mutant(
+        "a retry gets a new shard key",
+        _edit(
+            router.Write._new_part,
+            "request_ids.shard_key(self._request, position)",
+            "self._host.random_key()",
+        ),
+    ),
+    _mutant(
+        "a command without a request ID is retried",
+        _edit(router.Write._retry, "not part.is_idempotent", "False"),
+    ),
+    _mutant(
+        "a failed retry hides an unknown outcome",
+        _edit(
+            router.Write._fail,
+            "in_doubt(error) if part.is_in_doubt else error",
+            "RequestError.of(Reason.NO_LEADER)",
+        ),
+    ),
     _mutant(
         "a request from before sharding is applied again",
-        _edit(router._Write.run, " or self._may_have_answer()", ""),
+        _edit(router.Write._start, "self._may_predate_sharding()", "False"),
     ),
     _mutant(
         "a shared body stays behind",
@@ -235,3 +254,11 @@ MUTANTS = (
         ),
     ),
 )
+
+SENDS_OVERTAKE = _mutant(
+    "a send overtakes one that waits", _edit(parts.Part.blocker, "return earlier", "return None")
+)
+LISTS_STALL = _mutant(
+    "a list waits for its slowest command", _edit(router.Write._stall, "self._is_stalled = True", "pass")
+)
+"""These two show only in the stories of `test_cell_outages`."""

@@ -10,7 +10,8 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.cells import directory
-from kvraft.machine.results import Answer
+from kvraft.machine.results import Answer, Failed
+from kvraft.machine.users.queues import queues
 from kvraft.node.cells import host
 from tests.sim.cells.cluster import Node, World
 from tests.sim.cells.nemesis import Operator
@@ -58,11 +59,37 @@ class Site:
             for link in ((other, cell_id), (cell_id, other)):
                 self.world.cut_until_s[link] = self.now_s() + duration_s
 
-    def write(self, cell_id: int, command: Command) -> asyncio.Future[Answer | RequestError]:
+    def queue(self, user_id: str) -> list[str]:
+        """Returns the IDs of the messages for a user's phone."""
+        state = self.node(directory.read(self.node(0).state).owners[shard_of(user_id)]).state
+        return [each.message.message_id for each in queues.live_after(state, user_id, "phone", 0, 0)]
+
+    async def apply(self, cell_id: int, **user_data: object) -> Answer:
+        """Applies a command that must succeed."""
+        answer = await self.write(cell_id, Command(user_data=user_data))
+        assert succeeded(answer), answer
+        return answer
+
+    def write(
+        self, cell_id: int, command: Command, **routing: object
+    ) -> asyncio.Future[Answer | RequestError]:
         """Gives a client's write to the leader of a cell."""
         done = self.world.loop.create_future()
-        self.node(cell_id).write(command.SerializeToString(), done.set_result)
+        self.node(cell_id).write(command.SerializeToString(), done.set_result, **routing)
         return done
+
+
+def succeeded(outcome: Answer | RequestError | None) -> bool:
+    return isinstance(outcome, Answer) and not isinstance(outcome.result, Failed)
+
+
+def send(user_id: str, message_id: str, sender_id: str = "somebody", **fields: object) -> Command:
+    message = {"message_id": message_id, "sender_id": sender_id, "user_id": user_id, "content_type": 1}
+    return Command(user_data={"send_message": {"message": message, **fields}})
+
+
+def batch(*commands: Command, **fields: object) -> Command:
+    return Command(list={"commands": commands}, **fields)
 
 
 def on_three_cells(story: Callable[[Site], Awaitable[None]]) -> None:

@@ -235,7 +235,9 @@ class FakeNode:
     def fail(self, failure: BaseException) -> None:
         self.failures.append(failure)
 
-    async def write(self, command: bytes, *, grows_state: bool, work: int = 0) -> Answer:
+    async def write(
+        self, command: bytes, *, grows_state: bool, work: int = 0, options: object = None
+    ) -> Answer:
         self._refuse()
         if self.is_full and grows_state:
             raise no_space(1)
@@ -307,7 +309,7 @@ class FakeNode:
         for submit in collectors:
             submit()
 
-    def propose(self, command, *, caller, grows_state, work, traces, on_outcome) -> None:
+    def propose(self, command, *, caller, grows_state, work, traces, on_outcome, options=None) -> None:
         """Goes through `write`, which tests replace."""
 
         async def write() -> None:

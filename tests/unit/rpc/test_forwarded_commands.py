@@ -8,15 +8,17 @@ from typing import Any
 import pytest
 
 from kvraft.api.errors import RequestError
+from kvraft.api.limits import BOUND_BYTES_MAX, GRANTS_MAX, NAME_BYTES_MAX, PRINCIPALS_MAX, ROLES_MAX
 from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer, RenewLeasesResult
+from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.raft.types import Term
 from kvraft.rpc.auditing import Auditor
 from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.rpc.lease_requests import RENEWALS_MAX
 from kvraft.rpc.renewals import LEASES_MAX, Renewals
-from kvraft.v1 import cluster_pb2
+from kvraft.v1 import auth_pb2, cluster_pb2
 
 TERM = Term(7)
 NESTED: dict[str, Any] = {"success": [{"get": {"key": b"k"}}]}
@@ -137,3 +139,14 @@ def test_what_an_operator_asks_in_letters_of_several_bytes() -> None:
     request = cluster_pb2.UpdateMemberRequest(member_id=3, labels=labels, set_labels=True)
     asyncio.run(Auditor(node)(operations()[type(request)], request))  # type: ignore[arg-type]
     assert len(node.forwarded) == 1
+
+
+def test_the_auth_rows_at_their_limits_can_be_copied_to_another_cell() -> None:
+    grant = {"access": 1, "keys": {"start": bytes(BOUND_BYTES_MAX), "end": b"z" * BOUND_BYTES_MAX}}
+    role = auth_pb2.AuthRole(name="r" * NAME_BYTES_MAX, grants=[grant] * GRANTS_MAX).SerializeToString()
+    rows = [{"key": b"role", "value": role}] * ROLES_MAX + [
+        {"key": b"principal", "value": bytes(4_096)}
+    ] * PRINCIPALS_MAX
+    copy = command(list={"commands": [{"cell": {"copy_auth": {"rows": rows}}}]})
+    check_commands([copy], TERM)
+    assert len(copy) < MESSAGE_BYTES_MAX

@@ -202,6 +202,16 @@ def view_of(user_id: str, peer_id: str, group_id: str) -> Place:
     return group_view(user_id, group_id) if group_id else direct(user_id, peer_id)
 
 
+def is_entry(row_key: bytes) -> bool:
+    """Returns whether any row of the state is an entry of a log."""
+    return (
+        row_key[-_U64.size - 2 : -_U64.size] == b"\0" + ENTRY
+        and row_key.startswith(keys.OWNED[0])
+        and row_key[3] in (keys.RowKind.USER, keys.RowKind.GROUP_HISTORY)
+        and row_key.startswith(ROWS, len(keys.owner_prefix(row_key)))
+    )
+
+
 def place_of(thread_key: bytes) -> Place:
     """Returns the thread with this key."""
     owner = keys.owner_prefix(thread_key)

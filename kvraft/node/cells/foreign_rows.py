@@ -1,0 +1,123 @@
+"""Attaches to commands the rows that they read in other shards (`kvraft.machine.cells.foreign`).
+
+The rows of all commands are fetched together, with one call for each cell and round. The commands that need a
+slow or failing cell continue apart from the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.machine.cells.foreign import without_content
+from kvraft.machine.users.commands import reads_of
+from kvraft.node.cells import remote_rows
+from kvraft.node.cells.host import RoutingHost
+from kvraft.node.cells.parts import Part
+from kvraft.node.cells.retry import STALL_S, Retries
+from kvraft.storage.interfaces import StateReader
+
+_Wanted = tuple[Part, Callable[[StateReader], object]]
+_Lacking = tuple[_Wanted, list[int]]
+"""A command, and the cells from which it lacks rows."""
+
+
+class ForeignRows:
+    """The reads of one write."""
+
+    def __init__(
+        self,
+        host: RoutingHost,
+        retries: Retries,
+        on_attached: Callable[[list[Part]], None],
+        on_failed: Callable[[list[Part], RequestError, int], None],
+    ) -> None:
+        """Each command is passed to one of the callbacks. `on_failed` also receives the cell that failed."""
+        self._host = host
+        self._retries = retries
+        self._on_attached = on_attached
+        self._on_failed = on_failed
+        self._rows = remote_rows.RemoteRows(host, is_fresh=False)
+        self._errors: dict[asyncio.Task[None], RequestError] = {}
+
+    async def attach(self, parts: Sequence[Part]) -> None:
+        """Returns when every command has been passed on."""
+        reads = [(part, reads_of(part.command.user_data)) for part in parts]
+        self._on_attached([part for part, read in reads if read is None])
+        # Large rows take more rounds, because a response is limited.
+        await self._round([(part, read) for part, read in reads if read], remote_rows.ROUNDS_MAX + len(parts))
+
+    async def _round(self, wanted: list[_Wanted], rounds_left: int) -> None:
+        attached, lacking, requests = [], list[_Lacking](), dict[int, ReadRowsRequest]()
+        for part, read in wanted:
+            if cell_ids := self._rows.note_missing(read, requests):
+                lacking.append(((part, read), cell_ids))
+            else:
+                for key, row in self._rows.used.items():  # a node of release 0.3.0 returns the contents
+                    part.command.foreign_rows.add(key=key, value=without_content(key, row))
+                attached.append(part)
+        self._on_attached(attached)
+        if lacking and not rounds_left:
+            error = RequestError.of(Reason.OVERLOADED, "the request reads too much from other cells")
+            self._on_failed([part for (part, _), _ in lacking], error, self._host.cell_id)
+        elif lacking:
+            calls = {cell_id: self._fetch(cell_id, request) for cell_id, request in requests.items()}
+            await self._after(calls, lacking, rounds_left)
+
+    def _fetch(self, cell_id: int, request: ReadRowsRequest) -> asyncio.Task[None]:
+        async def fetch() -> None:
+            try:
+                response = await self._host.read_rows(cell_id, request)
+            except RequestError as error:
+                self._errors[task] = error
+                return
+            self._rows.add(request, response)
+
+        request = _distinct(request)
+        task = self._host.spawn(fetch())
+        return task
+
+    async def _after(
+        self, calls: dict[int, asyncio.Task[None]], lacking: list[_Lacking], rounds_left: int
+    ) -> None:
+        """Continues with each command as soon as its calls have ended, or those of all commands."""
+        await asyncio.wait({calls[each] for _, cell_ids in lacking for each in cell_ids}, timeout=STALL_S)
+        served, waiting, failed = [], [], dict[int, list[_Wanted]]()
+        for wanted, cell_ids in lacking:
+            if (
+                cell_id := next((each for each in cell_ids if calls[each] in self._errors), None)
+            ) is not None:
+                failed.setdefault(cell_id, []).append(wanted)
+            elif all(calls[each].done() for each in cell_ids):
+                served.append(wanted)
+            else:
+                waiting.append((wanted, cell_ids))
+        branches = [
+            partial(self._retry, each, self._errors[calls[cell_id]], cell_id, rounds_left)
+            for cell_id, each in failed.items()
+        ]
+        if served:
+            branches.append(partial(self._round, served, rounds_left - 1))
+        if waiting:
+            branches.append(partial(self._after, calls, waiting, rounds_left))
+        await asyncio.gather(*(branch() for branch in branches))
+
+    async def _retry(
+        self, wanted: list[_Wanted], error: RequestError, cell_id: int, rounds_left: int
+    ) -> None:
+        try:
+            await self._retries.back_off(error)
+        except RequestError as final:
+            self._on_failed([part for part, _ in wanted], final, cell_id)
+        else:
+            await self._round(wanted, rounds_left)
+
+
+def _distinct(request: ReadRowsRequest) -> ReadRowsRequest:
+    """Returns a request for each of the rows once, without the contents of messages."""
+    ranges = {each.SerializeToString(): each for each in request.ranges}
+    return ReadRowsRequest(keys=dict.fromkeys(request.keys), ranges=ranges.values(), without_contents=True)

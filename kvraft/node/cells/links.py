@@ -1,0 +1,45 @@
+"""The interface of the calls to other cells. `kvraft.peers.cell_links` implements it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from typing import Protocol
+
+from kvraft.internal.v1.cell_peer_pb2 import (
+    DescribeResponse,
+    HandOverRequest,
+    HandOverResponse,
+    ReadRowsRequest,
+    ReadRowsResponse,
+    TunnelRequest,
+)
+from kvraft.machine.results import Answer
+from kvraft.node.cells.tunnel import Tunnel
+
+
+class Links(Protocol):
+    """Calls to other cells. Each makes one attempt, and raises RequestError."""
+
+    async def propose(
+        self, cell_id: int, command: bytes, *, grows_state: bool, traces: tuple[str, ...]
+    ) -> Answer: ...
+
+    async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse: ...
+
+    async def describe(self, cell_id: int) -> DescribeResponse: ...
+
+    async def tunnel(self, cell_id: int, first: TunnelRequest) -> Tunnel: ...
+
+    async def hand_over(self, cell_id: int, request: HandOverRequest) -> HandOverResponse: ...
+
+    def backup(self, cell_id: int) -> AsyncGenerator[bytes, None]:
+        """Yields the encoded parts of the backup of a cell that is held."""
+        ...
+
+    def failing_since_s(self, cell_id: int) -> float | None:
+        """Returns since when every call to a cell has failed, by the monotonic clock."""
+        ...
+
+    def introduce(self, cell_id: int, peer_addresses: Sequence[str]) -> None:
+        """Uses these addresses for a cell until the map's entry for it changes."""
+        ...

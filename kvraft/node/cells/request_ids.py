@@ -1,0 +1,73 @@
+"""Request IDs in a sharded cluster, where no cell sees all requests of a client.
+
+A send is deduplicated by its message ID. Any other command of a request with an ID gets a `shard_key`, under
+which its result is stored in the owner's shard. Both records move with the shard.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import keyed_answers, shards
+from kvraft.machine.cells import earlier_keys
+from kvraft.machine.machine import read_memory
+from kvraft.machine.results import Answer, Failed
+from kvraft.node.cells.host import Host
+from kvraft.storage.interfaces import StateReader
+
+
+def has_id(request: Command) -> bool:
+    return bool(request.client_id or request.idempotency_key)
+
+
+def shard_key(request: Command, position: int) -> bytes:
+    """Returns the key of one command of a request that has an ID."""
+    name = request.principal.encode()
+    request_id = b"%d %d %d %d %b%b" % (
+        position,
+        request.client_id,
+        request.sequence,
+        len(name),
+        name,
+        request.idempotency_key,
+    )
+    return hashlib.sha256(request_id).digest()[:16]
+
+
+def is_empty_acknowledgement(command: Command) -> bool:
+    """Returns whether a command can never change anything, so that its result need not be stored."""
+    if not command.user_data.HasField("acknowledge_messages"):
+        return False
+    request = command.user_data.acknowledge_messages
+    return not (request.through_seq or request.seqs or request.nacks)
+
+
+def may_predate_sharding(state: StateReader, request: Command) -> bool:
+    """Returns whether cell 0 may have applied a request before the cluster was sharded."""
+    if request.client_id:
+        cell = shards.cell(state)
+        assert cell is not None, "only a cell routes"
+        return request.client_id < cell.since_revision
+    return (
+        bool(request.idempotency_key)
+        and earlier_keys.are_remembered(state, read_memory(state)[1])
+        and earlier_keys.may_contain(state, request.principal, request.idempotency_key)
+    )
+
+
+async def claim_key(host: Host, request: Command, data: bytes, grows_state: bool) -> Answer | None:
+    """Returns the refusal of a request, encoded as `data`, whose idempotency key another request has used.
+
+    The shard of that other request is unknown, so the key itself chooses a cell. That cell stores the
+    request's fingerprint under the key, with a command that does nothing. If it is unavailable, the key is
+    not checked."""
+    key = b"claim " + shard_key(request, 0)
+    fingerprint = keyed_answers.fingerprint_of(data, request.idempotency_key)
+    claim = Command(unregister_client={"client_id": 0}, shard_key=fingerprint).SerializeToString()
+    claim += Command(idempotency_key=key).SerializeToString()  # last, as in every request
+    cell_id = host.shard_map().owners[shard_of(key.hex())]
+    answer = await host.optional(cell_id, lambda: host.propose(cell_id, claim, grows_state=grows_state))
+    return answer if answer is not None and answer.result == Failed(Reason.IDEMPOTENCY_KEY_REUSED) else None
