@@ -16,8 +16,8 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 
-LINES_MAX = 500
-LONG_FILES: dict[str, int] = {}
+LINES_MAX = 700
+"""Catches only the extreme. Files are split by job, not by length."""
 FUNCTION_LINES_MAX = 60
 LONG_FUNCTIONS: dict[str, int] = {}
 
@@ -69,9 +69,9 @@ def _named(docstring: str) -> set[str]:
     return named
 
 
-def test_files_are_short() -> None:
+def test_no_file_is_extremely_long() -> None:
     lines = {name: len(file.read_text().splitlines()) for name, file in modules().items()}
-    _only_shrinks({name: count for name, count in lines.items() if count > LINES_MAX}, LONG_FILES)
+    assert {name: count for name, count in lines.items() if count > LINES_MAX} == {}
 
 
 def test_functions_are_short() -> None:

@@ -4,4 +4,5 @@ devices, sessions, presence   devices and their connections
 contacts, blocks              contact and block lists
 prekeys, settings             keys for end-to-end encryption; user settings
 fanout                        queues a message or event for the devices of users
+account_check                 invariant checks
 """

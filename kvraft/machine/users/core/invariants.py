@@ -1,10 +1,11 @@
-"""The laws that rows of user data keep, and how one that is broken is told."""
+"""The kinds of invariant violations in user data, and the report that collects them."""
 
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from collections.abc import Callable
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -18,37 +19,50 @@ MISPLACED_INDEX = "MISPLACED_INDEX"
 UNREADABLE_ROW = "UNREADABLE_ROW"
 
 UNREADABLE = (DecodeError, UnicodeDecodeError, struct.error)
-"""What is raised where a row is not of its kind."""
+"""What decoding a malformed row raises."""
 
 RowT = TypeVar("RowT")
 
 
 class Finding(NamedTuple):
-    """A broken law."""
+    """A violation of the invariant `law` by `subject`, such as a user, device or group."""
 
     law: str
     subject: str
-    """Where: a user, device, group."""
     detail: str
 
 
-class Report(Protocol):
-    """Where those who check a part of the rows say what they find."""
+class Report:
+    """The state under check, and the findings so far, which the caller may clear."""
 
-    is_sharded: bool
+    def __init__(self, state: StateReader, *, is_sharded: bool) -> None:
+        self.state, self.is_sharded = state, is_sharded
+        """If it is sharded, rows of different owners are not compared: they may be in different cells."""
+        self.findings: list[Finding] = []
+        self.references = Counter[bytes]()
+        """The number of entries seen that refer to each body, by its key."""
 
-    @property
-    def state(self) -> StateReader: ...
+    def found(self, invariant: str, subject: str, detail: str) -> None:
+        self.findings.append(Finding(invariant, subject, detail))
 
-    def owner(self, row_key: bytes, decode: Callable[[bytes], RowT], subject: str) -> RowT | None: ...
+    def compare(self, subject: str, counter: str, stored: int, actual: int) -> None:
+        """Reports a stored counter that differs from the actual count."""
+        if stored != actual:
+            self.found(COUNTER_LAW, subject, f"{counter} is {stored}, but the actual count is {actual}")
 
-    def refers_to(self, body_owner: str, body_id: int) -> None: ...
-
-    def found(self, law: str, subject: str, detail: str) -> None: ...
+    def owner(self, row_key: bytes, decode: Callable[[bytes], RowT], subject: str) -> RowT | None:
+        """Returns the decoded parent of other rows. If it is missing or unreadable, reports that."""
+        row = self.state.get(row_key)
+        decoded = read_row(decode, row)
+        if row is None:
+            self.found(DANGLING_REFERENCE, subject, "does not exist, but still has rows")
+        elif decoded is None:
+            self.found(UNREADABLE_ROW, subject, f"row {row_key.hex()} cannot be read")
+        return decoded
 
 
 def read_row(decode: Callable[[bytes], RowT], row: bytes | None) -> RowT | None:
-    """Returns a decoded row; None: it is not there, or cannot be read."""
+    """Returns a decoded row, or None if it is missing or unreadable."""
     try:
         return None if row is None else decode(row)
     except UNREADABLE:
@@ -56,5 +70,5 @@ def read_row(decode: Callable[[bytes], RowT], row: bytes | None) -> RowT | None:
 
 
 def queue_subject(user_id: str, device_id: str) -> str:
-    """Returns how a queue is named in findings."""
+    """Returns the name of a queue in findings."""
     return f"user {user_id}, device {device_id}"

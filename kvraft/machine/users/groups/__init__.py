@@ -1,1 +1,1 @@
-"""The commands of groups (`group_commands`) and their effects on members (`memberships`)."""
+"""The commands of groups (`group_commands`), their effects on members (`memberships`), and `group_check`."""

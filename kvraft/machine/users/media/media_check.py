@@ -34,7 +34,7 @@ class MediaCheck:
         self._user_id = ""
 
     def row(self, user_id: str, rest: bytes, row: bytes) -> None:
-        """Checks a row whose key continues with `rest` after the tag. Raises one of `laws.UNREADABLE`."""
+        """Checks a row whose key continues with `rest` after the tag. Raises one of `UNREADABLE`."""
         self._user_id = user_id
         if rest in (media_rows.USAGE, media_rows.READER):
             return

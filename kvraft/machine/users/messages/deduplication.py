@@ -25,6 +25,7 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.core import keys, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2
 
 _SWEEP = "sent"
 _USER, _GROUP = keys.RowKind.USER, keys.RowKind.GROUP
@@ -132,6 +133,11 @@ def find(space: UserSpace, user_id: str, group_id: str, sender_id: str, message_
         if row is not None and space.clock_ms - SendResult(row[FINGERPRINT_BYTES:]).accept_ms < REMEMBERED_MS:
             return Record(row_key, row)
     return None
+
+
+def check_row(row: bytes) -> None:
+    """Raises one of `invariants.UNREADABLE` if a record is malformed."""
+    SendResult(row[FINGERPRINT_BYTES:]).tell_service(message_pb2.SendMessageResponse())
 
 
 def has_forgettable(state: StateReader, clock_ms: int) -> bool:

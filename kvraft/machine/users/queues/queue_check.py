@@ -1,54 +1,62 @@
-"""Looks at every row of one queue for what breaks a law."""
+"""Invariant checks of queues, shared bodies and the deadline index."""
 
 from __future__ import annotations
 
 import struct
 from collections import Counter
+from collections.abc import Iterator
+
+from google.protobuf.message import DecodeError
 
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.invariants import (
     COUNTER_LAW,
+    DANGLING_REFERENCE,
     MISPLACED_INDEX,
+    ORPHANED_BODY,
+    REFERENCE_COUNT,
     UNREADABLE_ROW,
     Report,
     queue_subject,
+    read_row,
 )
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
+from kvraft.v1 import message_pb2
 
 _U64 = struct.Struct(">Q")
 
 
 class QueueCheck:
-    """The rows of one queue."""
+    """Receives the rows of one queue in key order."""
 
-    def __init__(self, check: Report, user_id: str, device_id: str) -> None:
+    def __init__(self, report: Report, user_id: str, device_id: str) -> None:
         self.device_id = device_id
-        self._check = check
+        self._report = report
         self._subject = queue_subject(user_id, device_id)
         self._user_id = user_id
         self._key = keys.queue_key(user_id, device_id)
-        self._queue = check.owner(self._key, QueueRow.decode, self._subject)
+        self._queue = report.owner(self._key, QueueRow.decode, self._subject)
         self._counts = Counter[str]()
         self._first_seq = 0
         self._due_ms: int | None = None
-        """When the first of what is there is due."""
+        """The earliest deadline seen."""
 
     def row(self, rest: bytes, row: bytes) -> None:
-        """Checks a row, whose key goes on with `rest`."""
+        """Checks a row whose key continues with `rest` after the prefix."""
         name = rest[1:]
         match rest[:1]:
             case b"":
-                pass  # read at the beginning
+                pass  # read by the constructor
             case b"e":
                 self._entry(_U64.unpack(name)[0], EntryRow.decode(row))
             case b"k":
-                self._names_entry("collapse key", _U64.unpack(row)[0])
+                self._index_row("collapse key", _U64.unpack(row)[0])
             case b"l":
                 self._counts["dead_letters"] += 1
                 self._body(EntryRow.decode(row))
             case b"t":
-                self._names_entry("expiry", _U64.unpack_from(name, _U64.size)[0])
+                self._index_row("expiry", _U64.unpack_from(name, _U64.size)[0])
             case b"v":
                 entry = EntryRow.decode(row)
                 self._counts["scheduled"] += 1
@@ -56,28 +64,27 @@ class QueueCheck:
                 self._due(_U64.unpack_from(name)[0])
                 self._body(entry)
             case _:
-                self._check.found(UNREADABLE_ROW, self._subject, f"row {rest.hex()} has an unknown kind")
+                self._report.found(UNREADABLE_ROW, self._subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:
-        """Compares what was counted: there are no more rows."""
+        """Compares the queue's counters with the rows seen."""
         row = self._queue
         if row is None:
             return
         for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters"):
-            if getattr(row, what) != self._counts[what]:
-                self._counter(f"{what} is {getattr(row, what)}, but the actual count is {self._counts[what]}")
-        given = row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged + row.skipped
-        if row.next_seq - 1 != given:
-            self._counter(f"{row.next_seq - 1} sequence numbers were assigned, but {given} are accounted for")
+            self._report.compare(self._subject, what, getattr(row, what), self._counts[what])
+        total = row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged + row.skipped
+        if row.next_seq - 1 != total:
+            self._counter(f"{row.next_seq - 1} sequence numbers were assigned, but {total} are accounted for")
         floor = self._first_seq - 1 if self._first_seq else row.next_seq - 1
         if row.ack_floor != floor:
             self._counter(f"ack_floor is {row.ack_floor}, but all messages up to {floor} are removed")
         if (
             row.due_ms
-            and self._check.state.get(keys.due_key(row.due_ms, self._user_id, self.device_id)) is None
+            and self._report.state.get(keys.due_key(row.due_ms, self._user_id, self.device_id)) is None
         ):
             self._misplaced(f"the deadline {row.due_ms} is missing from the deadline index")
-        if row.push and self._check.state.get(push_feed.token_key(self._user_id, self.device_id)) is None:
+        if row.push and self._report.state.get(push_feed.token_key(self._user_id, self.device_id)) is None:
             self._misplaced("the queue records a push token, but the device has none")
         if self._due_ms is not None and not 0 < row.due_ms <= self._due_ms:
             self._misplaced(f"the next deadline is {self._due_ms}, but the queue records {row.due_ms}")
@@ -90,7 +97,7 @@ class QueueCheck:
             self._counter(f"message {seq} exists, but the next sequence number is {self._queue.next_seq}")
         self._due(entry.expire_ms)
         self._body(entry)
-        state = self._check.state
+        state = self._report.state
         if entry.collapse_key and state.get(
             keys.collapse_row_key(self._key, entry.collapse_key)
         ) != _U64.pack(seq):
@@ -100,19 +107,79 @@ class QueueCheck:
 
     def _body(self, entry: EntryRow) -> None:
         if entry.body_id:
-            self._check.refers_to(entry.body_owner, entry.body_id)
+            self._report.references[keys.body_key(entry.body_owner, entry.body_id)] += 1
         else:
-            queues.message_of(self._check.state, entry)  # raises if it is none
+            queues.message_of(self._report.state, entry)  # raises if it is unreadable
 
-    def _names_entry(self, what: str, seq: int) -> None:
-        if self._check.state.get(keys.entry_key(self._key, seq)) is None:
+    def _index_row(self, what: str, seq: int) -> None:
+        if self._report.state.get(keys.entry_key(self._key, seq)) is None:
             self._misplaced(f"the {what} index refers to the missing message {seq}")
 
     def _due(self, due_ms: int) -> None:
         self._due_ms = due_ms if self._due_ms is None else min(self._due_ms, due_ms)
 
     def _counter(self, detail: str) -> None:
-        self._check.found(COUNTER_LAW, self._subject, detail)
+        self._report.found(COUNTER_LAW, self._subject, detail)
 
     def _misplaced(self, detail: str) -> None:
-        self._check.found(MISPLACED_INDEX, self._subject, detail)
+        self._report.found(MISPLACED_INDEX, self._subject, detail)
+
+
+def check_body(report: Report, row_key: bytes, row: bytes) -> None:
+    """Checks a body or its reference count, after all entries that can refer to it."""
+    body_key, is_count = keys.body_of_row(row_key)
+    subject = _body_subject(body_key)
+    if not is_count:
+        if report.state.get(keys.body_references_key(body_key)) is None:
+            report.found(REFERENCE_COUNT, subject, "has no reference count")
+        try:
+            message_pb2.Message.FromString(row)
+        except DecodeError as error:
+            report.found(UNREADABLE_ROW, subject, str(error))
+        return
+    actual, stored = report.references.pop(body_key, 0), int.from_bytes(row) if len(row) == 4 else -1
+    if not actual:
+        report.found(ORPHANED_BODY, subject, f"no entry refers to it, but its reference count is {stored}")
+    elif stored != actual:
+        detail = f"{actual} entries refer to it, but its reference count is {stored}"
+        report.found(REFERENCE_COUNT, subject, detail)
+
+
+def check_shared_bodies(report: Report) -> Iterator[None]:
+    """Checks the bodies that several users share and reports missing ones. Call it after all queues."""
+    for row_key, row in report.state.scan(*keys.SHARED_BODIES):
+        yield
+        check_body(report, row_key, row)
+    for body_key, count in report.references.items():
+        detail = f"is missing, but {count} entries refer to it"
+        report.found(DANGLING_REFERENCE, _body_subject(body_key), detail)
+
+
+def _body_subject(body_key: bytes) -> str:
+    owner, body_id = keys.owner_and_id_of_body(body_key)
+    return f"body {body_id} of {owner or 'several users'}"
+
+
+def check_due_index(report: Report) -> Iterator[None]:
+    """Checks the indexes of queues and of slots by deadline, pausing at each row."""
+    slot = -1
+    for row_key, _ in report.state.scan(*keys.DUE):
+        yield
+        due_ms, user_id, device_id = keys.queue_of_due_row(row_key)
+        queue = read_row(QueueRow.decode, report.state.get(keys.queue_key(user_id, device_id)))
+        if queue is None or row_key != keys.due_key(queue.due_ms, user_id, device_id):
+            detail = "has a different time in the deadline index"
+            report.found(MISPLACED_INDEX, queue_subject(user_id, device_id), detail)
+        elif keys.slot_of_row(row_key) != slot:
+            slot = keys.slot_of_row(row_key)
+            if report.state.get(keys.due_slot_key(due_ms, slot)) is None:
+                detail = f"its deadline {due_ms} is missing from the deadline index"
+                report.found(MISPLACED_INDEX, f"slot {slot}", detail)
+    for row_key, _ in report.state.scan(*keys.DUE_SLOTS):
+        yield
+        due_ms, slot = keys.slot_of_due_row(row_key)
+        first = next(report.state.scan(*keys.due_range(slot)), None)
+        if first is None or keys.queue_of_due_row(first[0])[0] != due_ms:
+            report.found(
+                MISPLACED_INDEX, f"slot {slot}", f"is indexed at {due_ms}, which is not its deadline"
+            )

@@ -10,8 +10,9 @@ import pytest
 from google.protobuf.message import Message
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users.check import Finding, StateCheck
+from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.invariants import Finding
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore
