@@ -24,3 +24,5 @@ MEDIA = 2
 """A message with a `kvraft://media/` URI needs access to that file, and shares it with the recipients."""
 PUSH_FEED_RETRIES = 3
 """A cell stores the result of a push lease or acknowledgement that has a `shard_key`."""
+DIRECT_REVOCATION = 3
+"""Revocation records no longer enter the outbox, because every cell sends its own to the others."""

@@ -1,4 +1,4 @@
-"""A cell's copies of the shard map, the auth rows and the revocations of cell 0. A copy never goes back."""
+"""A cell's copies of cell 0's shard map and auth rows, and of all revocations. A copy never goes back."""
 
 from __future__ import annotations
 

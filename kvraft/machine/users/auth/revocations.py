@@ -94,8 +94,9 @@ def record(space: UserSpace, user_id: str, times_ms: Mapping[str, int]) -> None:
         if device_id:
             given.devices.add(digest=digest(user_id, device_id), time_ms=time_ms)
     stored = _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
-    rows = RowsCommand(rows=[{"key": digest(user_id), "value": stored}])
-    effects.send(space, user_id, [effects.HOME], Effect(space, "revocations", rows))
+    if space.level < features.DIRECT_REVOCATION:
+        rows = RowsCommand(rows=[{"key": digest(user_id), "value": stored}])
+        effects.send(space, user_id, [effects.HOME], Effect(space, "revocations", rows))
 
 
 @effects.handler("revocations")
