@@ -11,7 +11,8 @@ when the cluster is there:
     a frame            is sent if `Configuration.level` allows it
 
 Until an operator raises the level there is a way back to the older version; afterwards that one does not
-start. A new cluster, including a restored or recovered one, starts at the highest level.
+start. A new cluster, including a restored or recovered one, starts at the highest level. A recovered cell
+keeps its level, because the cells of a sharded cluster are raised together (`kvraft.rpc.cells.upgrades`).
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
-from kvraft.raft.configuration import Build, Configuration, Member
+from kvraft.raft.configuration import Build, Configuration
 from kvraft.version import __version__
 
 OWN = Build(version=__version__, level_min=1, level_max=features.LATEST)
@@ -60,11 +61,14 @@ def next_level(members: Configuration) -> int:
 def objection(members: Configuration, level: int) -> RequestError | None:
     """Returns why the cluster cannot be at a level: who cannot do it."""
     unable = [each for each in members.records if not each.build.can_do(level)]
-    if not unable:
-        return None
+    names = [f"node {each.node_id} ({version_name(each.build.version)})" for each in unable]
+    return too_old(level, names) if unable else None
+
+
+def too_old(level: int, members: list[str]) -> RequestError:
+    """Returns the error that names the members that do not support a level."""
     return RequestError.of(
-        Reason.MEMBER_TOO_OLD,
-        f"feature level {level} needs another version on {', '.join(map(_told, unable))}",
+        Reason.MEMBER_TOO_OLD, f"feature level {level} needs another version on {', '.join(members)}"
     )
 
 
@@ -84,9 +88,9 @@ def span(build: Build) -> str:
     return f"levels {build.level_min} to {build.level_max}"
 
 
-def _told(member: Member) -> str:
-    build = member.build
-    return f"node {member.node_id} ({f'kvraft {build.version}' if build.version else 'not heard yet'})"
+def version_name(version: str) -> str:
+    """Returns a member's version for an error message."""
+    return f"kvraft {version}" if version else "not heard yet"
 
 
 def _named(versions: set[str]) -> str:

@@ -18,6 +18,7 @@ from pathlib import Path
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.parts import BackupCell
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import shards
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users.auth import revocations
@@ -80,6 +81,8 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
     _apply_all(log, state)
     incarnation = new_incarnation()
     configuration = _alone(state.applied.configuration, NodeId(old.node_id), incarnation)
+    if shards.cell(state) is None:  # the other cells of a sharded cluster may run an older version
+        configuration = replace(configuration, level=levels.OWN.level_max)
     identity = replace(
         old, cluster_id=secrets.randbelow(NUMBER_MAX), incarnation=incarnation, founders=configuration
     )
@@ -153,7 +156,7 @@ def _alone(configuration: Configuration, node_id: NodeId, incarnation: int) -> C
             f"node {node_id} was no longer a member of its cluster: choose another survivor"
         )
     alone = replace(member, is_voter=True, is_standby=False, incarnation=incarnation, build=levels.OWN)
-    return replace(configuration, records=(alone,), level=levels.OWN.level_max)
+    return replace(configuration, records=(alone,))
 
 
 def _copy(state: LayeredState, directory: Path) -> int:

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from contextlib import suppress
 
 from kvraft.api.addresses import parse_address
 from kvraft.api.errors import RequestError
@@ -19,6 +18,7 @@ from kvraft.machine.cells import commands, copies, directory
 from kvraft.node.cells import holds, host
 from kvraft.node.cells.cells import Cells
 from kvraft.node.serving import Serving
+from kvraft.rpc.cells import upgrades
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.rules import check_count, check_most, invalid
@@ -52,8 +52,7 @@ class CellServicer:
         self, _request: cell_pb2.ListCellsRequest, _context: Context
     ) -> cell_pb2.ListCellsResponse:
         cells = self._node.cells
-        with suppress(RequestError):  # the other cells are worth listing while cell 0 is down
-            await self._current_map()
+        await cells.optional(0, self._current_map)  # the other cells are worth listing while cell 0 is down
         shard_map = cells.shard_map()
         owners = list(shard_map.owners) or [0] * SHARDS
 
@@ -96,10 +95,7 @@ class CellServicer:
         described = await _describe_new(cells, cell_id)
         if is_known and not described.joined:
             raise _refused(f"these nodes do not hold the data of cell {cell_id}; restore it, or use a new ID")
-        if described.status.feature_level != (level := self._node.feature_level):
-            raise _refused(
-                f"cell {cell_id} is at feature level {described.status.feature_level}, not {level}"
-            )
+        upgrades.check_new_cell(cell_id, described, (await cells.describe(0)).feature_level)
         if not cells.is_sharded:
             own = (await cells.describe(0)).cell
             founding = CellCommand(join={"secret": secrets.token_bytes(_SECRET_BYTES)})
@@ -136,6 +132,7 @@ class CellServicer:
         check_most("shard_count", request.shard_count, MOVE_SHARDS_MAX)
         check_most("first_shard", request.first_shard, SHARDS - request.shard_count)
         request.DiscardUnknownFields()
+        await upgrades.check_destination(self._node.cells, self._node.cells.shard_map(), request.destination)
         shard_map = await self._begin_move(request)
         return cell_pb2.MoveShardsResponse(header=self._header(), shard_map=shard_map)
 

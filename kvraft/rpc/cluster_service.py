@@ -20,6 +20,9 @@ from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
 from kvraft.rpc.backups import send_backup
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.cells import upgrades
+from kvraft.rpc.cells.proxy import Proxy
+from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.log_hash import hash_log
@@ -176,14 +179,24 @@ class ClusterServicer:
         self, request: cluster_pb2.FinalizeUpgradeRequest, _context: Context
     ) -> cluster_pb2.FinalizeUpgradeResponse:
         await self._node.fresh()
-        members = self._node.members
-        level = levels.next_level(members)
-        if level > members.level and (objection := levels.objection(members, level)) is not None:
-            raise objection
-        if not request.dry_run:
-            level = (await self._node.change_members(request)).level
+        members, cells = self._node.members, self._node.cells
+        if cells.is_sharded and not is_tunneled():
+            current, level = await upgrades.plan(cells)
+        else:
+            current, level = {cells.cell_id: members.level}, levels.next_level(members)
+            if level > members.level and (objection := levels.objection(members, level)) is not None:
+                raise objection
+        behind = [] if request.dry_run else [cell_id for cell_id, each in current.items() if each < level]
+        for raised, cell_id in enumerate(behind):
+            try:
+                if cell_id == cells.cell_id:
+                    await self._node.change_members(request)
+                else:
+                    await upgrades.finalize_in(cells, Proxy(self._node, self._headers), cell_id)
+            except RequestError as error:
+                raise (error.in_doubt() if raised else error) from None
         return cluster_pb2.FinalizeUpgradeResponse(
-            header=self._header(), previous_level=members.level, feature_level=level
+            header=self._header(), previous_level=min(current.values()), feature_level=level
         )
 
     def _header(self) -> common_pb2.ResponseHeader:

@@ -180,7 +180,8 @@ class ClusterServiceServicer:
     def FinalizeUpgrade(self, request, context):
         """Raises the cluster's feature level to the highest that a member supports. This is irreversible:
         older versions can no longer start. Fails with reason MEMBER_TOO_OLD, naming the members
-        concerned, unless every member supports that level.
+        concerned, unless every member supports that level. In a sharded cluster it covers all cells and
+        needs them available. If it is interrupted, repeat it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -53,7 +53,7 @@ def status(settings: Settings) -> None:
     """Show each node's version and preview finalization.
 
     LEVELS is the range of feature levels that a node supports. The cluster runs at a level that all members
-    support.
+    support. In a sharded cluster the table lists one cell, and the preview covers all cells.
 
     \b
     kvctl upgrade status
@@ -85,7 +85,7 @@ def finalize(settings: Settings, *, dry_run: bool) -> None:
     """Raise the feature level to enable new features.
 
     This is irreversible: nodes with the old version can no longer start. The request is rejected while any
-    member runs the old version.
+    member runs the old version. In a sharded cluster it raises all cells, which must be available.
 
     \b
     kvctl upgrade finalize --dry-run

@@ -1,5 +1,6 @@
 from kvraft.internal.v1 import cell_pb2 as _cell_pb2
 from kvraft.v1 import cell_pb2 as _cell_pb2_1
+from kvraft.v1 import cluster_pb2 as _cluster_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -116,14 +117,16 @@ class DescribeRequest(_message.Message):
     def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ...) -> None: ...
 
 class DescribeResponse(_message.Message):
-    __slots__ = ("reply", "status", "joined")
+    __slots__ = ("reply", "status", "joined", "members")
     REPLY_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     JOINED_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
     reply: CellReply
     status: _cell_pb2_1.CellStatus
     joined: bool
-    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., status: _Optional[_Union[_cell_pb2_1.CellStatus, _Mapping]] = ..., joined: _Optional[bool] = ...) -> None: ...
+    members: _containers.RepeatedCompositeFieldContainer[_cluster_pb2.Member]
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., status: _Optional[_Union[_cell_pb2_1.CellStatus, _Mapping]] = ..., joined: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[_cluster_pb2.Member, _Mapping]]] = ...) -> None: ...
 
 class TunnelRequest(_message.Message):
     __slots__ = ("opening", "request", "is_last", "renewed_token", "has_client_id")

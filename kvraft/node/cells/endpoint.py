@@ -14,6 +14,7 @@ from kvraft.machine.users.core import outbox
 from kvraft.node.cells import remote_rows
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.initial_members import AddressBook
+from kvraft.node.status import member_of
 
 CHANNELS_COUNTED_MAX = 10_000
 
@@ -71,6 +72,7 @@ class Endpoint:
         status, state = response.status, node.state
         status.cell.cell_id = self._cell_id()
         for member in node.members.records:
+            response.members.append(member_of(member))
             addresses = self.address_book.addresses_of(member)
             status.cell.members.add(
                 node_id=member.node_id,

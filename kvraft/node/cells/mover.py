@@ -187,7 +187,10 @@ class _Copy:
         if directory.find_move(await read_map(self._host), self._move.move_id) is None:
             raise RequestError.of(Reason.CELL_CHANGE_REFUSED, "the move was aborted")
         clock_ms = read_memory(self._host.state)[1]
-        lag_ms = clock_ms - (await self._host.describe(self._move.destination)).time.ToMilliseconds()
+        destination = await self._host.describe(self._move.destination)
+        if destination.feature_level < (await self._host.describe(self._host.cell_id)).feature_level:
+            raise RequestError.of(Reason.CELL_CHANGE_REFUSED, "the destination has a lower feature level")
+        lag_ms = clock_ms - destination.time.ToMilliseconds()
         if lag_ms > CLOCK_LAG_MS_MAX:
             raise RequestError.of(
                 Reason.CELL_CHANGE_REFUSED, f"the destination's clock is {lag_ms} ms behind"

@@ -9,4 +9,5 @@ if it does not own the data, it returns SHARD_MOVED, and the first node retries 
     lists       pages of lists that span all shards
     proxy       the calling end of a forwarded call
     tunneled    its serving end
+    upgrades    feature levels across cells
 """

@@ -1098,7 +1098,7 @@ type FinalizeUpgradeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the responding node's revision.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Feature level before the call.
+	// Feature level before the call; in a sharded cluster, the lowest of any cell.
 	PreviousLevel uint32 `protobuf:"varint,2,opt,name=previous_level,json=previousLevel,proto3" json:"previous_level,omitempty"`
 	// Resulting feature level, also for a dry run. Equals `previous_level` if no higher level is
 	// available.

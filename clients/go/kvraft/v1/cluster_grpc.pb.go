@@ -71,7 +71,8 @@ type ClusterServiceClient interface {
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
 	// Raises the cluster's feature level to the highest that a member supports. This is irreversible:
 	// older versions can no longer start. Fails with reason MEMBER_TOO_OLD, naming the members
-	// concerned, unless every member supports that level.
+	// concerned, unless every member supports that level. In a sharded cluster it covers all cells and
+	// needs them available. If it is interrupted, repeat it.
 	FinalizeUpgrade(ctx context.Context, in *FinalizeUpgradeRequest, opts ...grpc.CallOption) (*FinalizeUpgradeResponse, error)
 }
 
@@ -239,7 +240,8 @@ type ClusterServiceServer interface {
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
 	// Raises the cluster's feature level to the highest that a member supports. This is irreversible:
 	// older versions can no longer start. Fails with reason MEMBER_TOO_OLD, naming the members
-	// concerned, unless every member supports that level.
+	// concerned, unless every member supports that level. In a sharded cluster it covers all cells and
+	// needs them available. If it is interrupted, repeat it.
 	FinalizeUpgrade(context.Context, *FinalizeUpgradeRequest) (*FinalizeUpgradeResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }

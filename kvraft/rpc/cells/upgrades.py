@@ -1,0 +1,110 @@
+"""Feature levels across cells.
+
+A cell sends the others commands, effects and rows of its own level. No level is therefore raised until every
+member of every cell supports it. Cell 0 is raised first, so its level is the cluster's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse
+from kvraft.machine.cells import directory
+from kvraft.node import levels
+from kvraft.node.cells import host
+from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.retry import Retries
+from kvraft.rpc.cells.proxy import Proxy
+from kvraft.v1 import cell_pb2, cluster_pb2
+
+_FINALIZE = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["FinalizeUpgrade"]
+
+
+async def plan(cells: Cells) -> tuple[dict[int, int], int]:
+    """Returns each cell's level, cell 0 first, and the highest level that any member supports. Raises
+    RequestError unless every cell responds and, if a cell is below that level, every member supports it."""
+    with suppress(RequestError):  # cell 0 is described below, with a better error
+        cells.learn(await host.read_map(cells))
+    cell_ids = [cell.cell_id for cell in directory.live_cells(cells.shard_map())]
+    described = await asyncio.gather(*(_describe(cells, each) for each in cell_ids), return_exceptions=True)
+    found: dict[int, DescribeResponse] = {}
+    for cell_id, each in zip(cell_ids, described, strict=True):
+        if isinstance(each, BaseException):
+            raise each
+        found[cell_id] = each
+    current = {cell_id: each.status.feature_level for cell_id, each in found.items()}
+    supported = (member.feature_level_max for each in found.values() for member in each.members)
+    level = max((*supported, *current.values()))
+    unable = [name for cell_id, each in found.items() for name in _unable(cell_id, each, level)]
+    if unable and min(current.values()) < level:
+        raise levels.too_old(level, unable)
+    return current, level
+
+
+async def finalize_in(cells: Cells, proxy: Proxy, cell_id: int) -> None:
+    """Raises the level of another cell, with the caller's credentials. Raises RequestError."""
+
+    async def attempt() -> None:
+        async with proxy.open(cell_id, _FINALIZE, cluster_pb2.FinalizeUpgradeRequest()) as forwarded:
+            async for _ in forwarded.responses():
+                pass
+
+    await Retries(cells).run(attempt)
+
+
+def check_new_cell(cell_id: int, described: DescribeResponse, level: int) -> None:
+    """Raises RequestError unless a cell can be added to a cluster at `level`."""
+    own = described.status.feature_level
+    # A cell that an interrupted finalization has left behind can still be given new addresses.
+    if own == level or (own < level and described.joined and not _unable(cell_id, described, level)):
+        return
+    remedy = (
+        "upgrade every node of the cluster and run `kvctl upgrade finalize` first"
+        if own > level
+        else "start it with the version that the cluster runs, on empty data directories"
+    )
+    raise _refused(f"cell {cell_id} is at feature level {own} and the cluster at {level}; {remedy}")
+
+
+async def check_destination(cells: Cells, shard_map: cell_pb2.ShardMap, cell_id: int) -> None:
+    """Raises RequestError if the destination of a move is known to be below the cluster's level. A move to
+    a cell that is down is queued, and its source checks the level."""
+    if not cell_id or all(cell.cell_id != cell_id for cell in directory.live_cells(shard_map)):
+        return
+    try:
+        own, level = [(await cells.describe(each)).feature_level for each in (cell_id, 0)]
+    except RequestError:
+        return
+    if own < level:
+        raise _refused(
+            f"cell {cell_id} is at feature level {own} and the cluster at {level}; "
+            "run `kvctl upgrade finalize` first"
+        )
+
+
+async def _describe(cells: Cells, cell_id: int) -> DescribeResponse:
+    if cell_id == cells.cell_id:
+        return await cells.endpoint.describe()
+    try:
+        return await cells.links.describe(cell_id)
+    except RequestError as error:
+        cause = f"cell {cell_id} must be available to confirm the versions of its nodes ({error.reason.name})"
+        raise RequestError.of(Reason.NO_LEADER, cause) from None
+
+
+def _unable(cell_id: int, described: DescribeResponse, level: int) -> list[str]:
+    """Names the members that do not support a level."""
+    if not described.members:
+        return [f"cell {cell_id} (kvraft 0.3.0)"]
+    return [
+        f"node {each.id} of cell {cell_id} ({levels.version_name(each.version)})"
+        for each in described.members
+        if not each.feature_level_min <= level <= each.feature_level_max
+    ]
+
+
+def _refused(cause: str) -> RequestError:
+    return RequestError.of(Reason.CELL_CHANGE_REFUSED, cause)

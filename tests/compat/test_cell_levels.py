@@ -1,0 +1,66 @@
+"""No cell reaches feature level 3 while another runs the real 0.3.0, which cannot apply its commands."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from kvraft.client import KvraftError
+from kvraft.machine import features
+from tests.cluster.cell_admin import kvctl
+from tests.cluster.cells import Cells
+from tests.cluster.harness import Cluster, eventually, run
+from tests.cluster.test_rescue import WORDS
+from tests.compat.releases import Tree
+from tests.compat.test_upgrade_to_cells import upgrade
+
+pytestmark = pytest.mark.nightly
+
+
+async def reaches(cell: Cluster, level: int) -> None:
+    async def is_reached() -> bool:
+        return [each.feature_level for each in await cell.statuses()] == [level]
+
+    await eventually(is_reached, f"{cell.directory.name} is at feature level {level}")
+
+
+def test_cells_are_raised_together(tmp_path: Path, releases: dict[str, Tree]) -> None:
+    cells = Cells(tmp_path, cells=3, auth=True)
+    for cell in (cells[0], cells[1]):
+        cell.programs = {1: ["released_node.py", str(releases["0.3.0"].path)]}
+
+    async def story() -> None:
+        async with cells[0], cells[1]:
+            await asyncio.gather(*(reaches(cells[each], 2) for each in (0, 1)))
+            await cells.add(1)
+            await upgrade(cells[0], 1)
+            for flags in ((), ("--dry-run",)):
+                refusal = await kvctl(cells, "upgrade", "finalize", *flags, exit_code=1)
+                assert "needs another version on cell 1 (kvraft 0.3.0)" in refusal
+
+            async with cells[2] as new:
+                await reaches(new, features.LATEST)
+                refusal = await kvctl(cells, "cell", "add", "2", *cells.peer_addresses(2), exit_code=1)
+                assert "run `kvctl upgrade finalize` first" in refusal
+
+                await cells[1].kill(1)
+                with pytest.raises(KvraftError, match="cell 1 must be available"):
+                    async with cells.admin(timeout_s=3) as admin:
+                        await admin.cluster.finalize_upgrade()
+                await run(
+                    "kvraft", "recover", cells[1].data_directory(1), "--unsafe-new-cluster", "--yes", WORDS
+                )
+                del cells[1].programs[1]
+                cells[1].start(1)
+                await cells[1].leader()
+                assert [(await cells[each].status(1)).feature_level for each in (0, 1)] == [2, 2]
+
+                async with cells.admin(1) as admin:
+                    result = await admin.cluster.finalize_upgrade()
+                assert (result.previous_level, result.feature_level) == (2, features.LATEST)
+                await asyncio.gather(*(reaches(cell, features.LATEST) for cell in cells))
+                await cells.add(2)
+
+    asyncio.run(story())
