@@ -11,14 +11,14 @@ import asyncio
 import hashlib
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
-from kvraft.client.users.session_watch import SessionWatch
+from kvraft.client.users.session_watch import SessionEventKind, SessionWatch
 from kvraft.proxy.backend import Caller
 from kvraft.v1 import lease_pb2, message_pb2, session_pb2
 
@@ -32,6 +32,7 @@ _RENEWALS_PER_TTL = 3
 _RETRY_S = 1.0
 _RELEASE_TIMEOUT_S = 2.0
 _ACKNOWLEDGE_ATTEMPTS = 3
+_OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
 _METHODS = {
     method.name: method
     for module in (lease_pb2, message_pb2, session_pb2)
@@ -42,19 +43,6 @@ _METHODS = {
 
 async def _call(caller: Caller, request: Message, timeout_s: float | None = None) -> Any:
     return await caller.call(_METHODS[operations()[type(request)].name], request, timeout_s)
-
-
-async def _find(
-    caller: Caller, user_id: str, device_id: str, timeout_s: float | None = None
-) -> session_pb2.GetSessionResponse | None:
-    request = session_pb2.GetSessionRequest(user_id=user_id, device_id=device_id)
-    try:
-        found: session_pb2.GetSessionResponse = await _call(caller, request, timeout_s)
-    except KvraftError as error:
-        if error.reason != Reason.SESSION_NOT_FOUND.name:
-            raise
-        return None
-    return found
 
 
 async def while_online(
@@ -83,6 +71,14 @@ async def while_online(
             await session.close()
 
 
+class _Current(NamedTuple):
+    """The session that a device has, whoever holds it."""
+
+    epoch: int
+    watch_revision: int
+    """Its end is reported after this revision. In a sharded cluster it is cell 0's, unlike the epoch."""
+
+
 class _ReaderSession:
     """The lease and session of one stream."""
 
@@ -101,12 +97,12 @@ class _ReaderSession:
         are retried, because a reader must be able to drain its queue, for example when the disk is full."""
         self._caller.allowance.check_method("OpenSession")
         try:
-            revision = await self._open()
+            current = await self._open()
         except PermissionDenied:
             raise
         except KvraftError:
-            revision = 0
-        self._task = asyncio.create_task(self._keep(revision))
+            current = None
+        self._task = asyncio.create_task(self._keep(current))
 
     async def close(self) -> None:
         """Closes the session. If that fails, it expires with the lease."""
@@ -120,30 +116,30 @@ class _ReaderSession:
             with suppress(KvraftError):
                 await _call(self._caller, request, _RELEASE_TIMEOUT_S)
 
-    async def _keep(self, revision: int) -> None:
-        """Renews the lease, and opens a session whenever the device has none. `revision`: one at which it
-        had a session, or 0."""
+    async def _keep(self, current: _Current | None) -> None:
+        """Renews the lease, and opens a session whenever the device has none."""
         while True:
             try:
-                revision = revision or await self._open()
+                current = current or await self._open()
                 async with asyncio.TaskGroup() as tasks:
                     renewing = tasks.create_task(self._renew())
-                    await self._until_ended(revision)
+                    await self._until_ended(current)
                     renewing.cancel()
             except* KvraftError:
                 await asyncio.sleep(_RETRY_S)
-            revision = 0
+            current = None
 
-    async def _open(self) -> int:
-        """Opens a session unless the device has one. Returns a revision at which it has one."""
+    async def _open(self) -> _Current:
+        """Opens a session unless the device has one."""
         self._epoch = 0
-        found = await _find(self._caller, self._user_id, self._device_id)
+        listed = await _call(self._caller, session_pb2.ListSessionsRequest(user_id=self._user_id))
+        found = next((each for each in listed.sessions if each.device_id == self._device_id), None)
         if found is not None:
             # Continuing an earlier stream's session avoids a gap when a reader reconnects with a new token.
-            self._lease_id = found.session.lease_id if found.session.gateway_address == ADDRESS else 0
+            self._lease_id = found.lease_id if found.gateway_address == ADDRESS else 0
             if await self._renew_once():
-                self._epoch = found.session.epoch
-            return found.header.revision
+                self._epoch = found.epoch
+            return _Current(found.epoch, listed.header.revision)
         if not await self._renew_once():
             granted = await _call(self._caller, lease_pb2.GrantLeaseRequest(ttl_ms=TTL_S * 1_000))
             self._lease_id = granted.lease.lease_id
@@ -155,7 +151,7 @@ class _ReaderSession:
             mode=session_pb2.OPEN_MODE_FAIL_IF_OPEN,
         )
         self._epoch = int((await _call(self._caller, request)).session.epoch)
-        return self._epoch
+        return _Current(self._epoch, listed.header.revision)
 
     async def _renew(self) -> None:
         """Raises KvraftError if the lease is gone, which after a restore no session event reports."""
@@ -174,14 +170,17 @@ class _ReaderSession:
                 self._lease_id = 0
         return bool(self._lease_id)
 
-    async def _until_ended(self, revision: int) -> None:
-        """Returns when the device's session ends or is replaced after `revision`, whoever holds it."""
-        failover = self._caller.way().failover
-        watch = SessionWatch(failover, user_ids=(self._user_id,), lease_id=0, from_revision=revision + 1)
+    async def _until_ended(self, current: _Current) -> None:
+        """Returns when a session ends or is replaced. The watch may first report earlier events."""
+        failover, start = self._caller.way().failover, current.watch_revision + 1
+        watch = SessionWatch(failover, user_ids=(self._user_id,), lease_id=0, from_revision=start)
         async with aclosing(watch.batches()) as batches:
             async for batch in batches:
-                if any(event.session.device_id == self._device_id for event in batch.events):
-                    return
+                for event in batch.events:
+                    # An opening shows that every earlier session has ended.
+                    ended_epoch = event.session.epoch - (event.kind in _OPENINGS)
+                    if event.session.device_id == self._device_id and ended_epoch >= current.epoch:
+                        return
 
 
 async def acknowledge(
@@ -208,11 +207,14 @@ async def _reader_epoch(
 ) -> int | None:
     """Returns the epoch of the device's reader session, 0 if it has no session, and None if it has another
     kind or the caller may not look."""
+    lookup = session_pb2.GetSessionRequest(user_id=request.user_id, device_id=request.device_id)
     try:
-        found = await _find(caller, request.user_id, request.device_id, timeout_s)
+        found: session_pb2.GetSessionResponse = await _call(caller, lookup, timeout_s)
     except PermissionDenied:
         return None
-    if found is None:
+    except KvraftError as error:
+        if error.reason != Reason.SESSION_NOT_FOUND.name:
+            raise
         return 0
     return found.session.epoch if found.session.gateway_address == ADDRESS else None
 
