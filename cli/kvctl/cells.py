@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, NoReturn, TypeVar
 
 import click
 
@@ -13,10 +13,13 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.output import warn
 from kvctl.settings import Settings
+from kvraft.api.limits import PAGE_SIZE_MAX
 from kvraft.api.shards import CELL_ID_MAX
 
 if TYPE_CHECKING:
-    from kvraft.client import Cell, ShardMap, SyncClient
+    from kvraft.client import Cell, QueuePage, SessionPage, ShardMap, SyncClient
+
+PageT = TypeVar("PageT", "QueuePage", "SessionPage")
 
 CELL_ID = click.IntRange(0, CELL_ID_MAX)
 cell_option = click.option(
@@ -88,6 +91,24 @@ def each_cell(
         else:
             with connect_cell(settings, cell) as own:
                 yield cell.cell_id, own
+
+
+def reachable_pages(read: Callable[..., PageT]) -> tuple[list[PageT], set[int]]:
+    """Returns all pages of a list that spans cells, and the unavailable cells that they skip."""
+    pages = [read(page_size=PAGE_SIZE_MAX, allow_partial=True)]
+    while token := pages[-1].next_page_token:
+        pages.append(read(page_size=PAGE_SIZE_MAX, page_token=token, allow_partial=True))
+    return pages, {cell_id for page in pages for cell_id in page.unavailable_cell_ids}
+
+
+def fail_if_incomplete(unavailable: Collection[int]) -> None:
+    """Raises Failure if the list that was printed lacks the entries of some cells."""
+    if unavailable:
+        raise Failure(
+            f"the list is incomplete; unavailable cells: {', '.join(map(str, sorted(unavailable)))}",
+            exit_code=ExitCode.UNAVAILABLE,
+            reason="UNAVAILABLE",
+        )
 
 
 def refuse(message: str, reason: str) -> NoReturn:

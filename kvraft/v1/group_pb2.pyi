@@ -239,14 +239,16 @@ class ListUserGroupsRequest(_message.Message):
 class ListUserGroupsResponse(_message.Message):
     __slots__ = ("header", "groups", "next_page_token")
     class UserGroup(_message.Message):
-        __slots__ = ("group_id", "role", "join_revision")
+        __slots__ = ("group_id", "role", "join_revision", "unavailable")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         ROLE_FIELD_NUMBER: _ClassVar[int]
         JOIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+        UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
         group_id: str
         role: GroupRole
         join_revision: int
-        def __init__(self, group_id: _Optional[str] = ..., role: _Optional[_Union[GroupRole, str]] = ..., join_revision: _Optional[int] = ...) -> None: ...
+        unavailable: bool
+        def __init__(self, group_id: _Optional[str] = ..., role: _Optional[_Union[GroupRole, str]] = ..., join_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]

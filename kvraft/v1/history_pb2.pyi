@@ -133,18 +133,20 @@ class HistoryEntry(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., message: _Optional[_Union[_message_pb2.Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class Conversation(_message.Message):
-    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision")
+    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision", "unavailable")
     PEER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     LAST_ENTRY_FIELD_NUMBER: _ClassVar[int]
     UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
     READ_REVISION_FIELD_NUMBER: _ClassVar[int]
+    UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
     peer_id: str
     group_id: str
     last_entry: HistoryEntry
     unread_count: int
     read_revision: int
-    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ...) -> None: ...
+    unavailable: bool
+    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ...) -> None: ...
 
 class ReadMarker(_message.Message):
     __slots__ = ("user_id", "read_revision")
@@ -193,14 +195,16 @@ class GetConversationRequest(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
 
 class GetConversationResponse(_message.Message):
-    __slots__ = ("header", "conversation", "read_markers")
+    __slots__ = ("header", "conversation", "read_markers", "read_markers_incomplete")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CONVERSATION_FIELD_NUMBER: _ClassVar[int]
     READ_MARKERS_FIELD_NUMBER: _ClassVar[int]
+    READ_MARKERS_INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     conversation: Conversation
     read_markers: _containers.RepeatedCompositeFieldContainer[ReadMarker]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversation: _Optional[_Union[Conversation, _Mapping]] = ..., read_markers: _Optional[_Iterable[_Union[ReadMarker, _Mapping]]] = ...) -> None: ...
+    read_markers_incomplete: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversation: _Optional[_Union[Conversation, _Mapping]] = ..., read_markers: _Optional[_Iterable[_Union[ReadMarker, _Mapping]]] = ..., read_markers_incomplete: _Optional[bool] = ...) -> None: ...
 
 class ListHistoryRequest(_message.Message):
     __slots__ = ("user_id", "peer_id", "group_id", "direction", "from_revision", "page_size", "page_token", "consistency", "min_revision")

@@ -602,30 +602,34 @@ class GetQueueResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., queue: _Optional[_Union[Queue, _Mapping]] = ...) -> None: ...
 
 class ListQueuesRequest(_message.Message):
-    __slots__ = ("user_id", "only_nonempty", "page_size", "page_token", "consistency", "min_revision")
+    __slots__ = ("user_id", "only_nonempty", "page_size", "page_token", "consistency", "min_revision", "allow_partial")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     ONLY_NONEMPTY_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     only_nonempty: bool
     page_size: int
     page_token: str
     consistency: _common_pb2.Consistency
     min_revision: int
-    def __init__(self, user_id: _Optional[str] = ..., only_nonempty: _Optional[bool] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+    allow_partial: bool
+    def __init__(self, user_id: _Optional[str] = ..., only_nonempty: _Optional[bool] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ..., allow_partial: _Optional[bool] = ...) -> None: ...
 
 class ListQueuesResponse(_message.Message):
-    __slots__ = ("header", "queues", "next_page_token")
+    __slots__ = ("header", "queues", "next_page_token", "unavailable_cell_ids")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    UNAVAILABLE_CELL_IDS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     queues: _containers.RepeatedCompositeFieldContainer[Queue]
     next_page_token: str
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+    unavailable_cell_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., unavailable_cell_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PurgeQueueRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "request_id")

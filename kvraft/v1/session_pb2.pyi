@@ -208,30 +208,34 @@ class GetSessionResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., session: _Optional[_Union[Session, _Mapping]] = ...) -> None: ...
 
 class ListSessionsRequest(_message.Message):
-    __slots__ = ("user_id", "lease_id", "page_size", "page_token", "consistency", "min_revision")
+    __slots__ = ("user_id", "lease_id", "page_size", "page_token", "consistency", "min_revision", "allow_partial")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     lease_id: int
     page_size: int
     page_token: str
     consistency: _common_pb2.Consistency
     min_revision: int
-    def __init__(self, user_id: _Optional[str] = ..., lease_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+    allow_partial: bool
+    def __init__(self, user_id: _Optional[str] = ..., lease_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ..., allow_partial: _Optional[bool] = ...) -> None: ...
 
 class ListSessionsResponse(_message.Message):
-    __slots__ = ("header", "sessions", "next_page_token")
+    __slots__ = ("header", "sessions", "next_page_token", "unavailable_cell_ids")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    UNAVAILABLE_CELL_IDS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     sessions: _containers.RepeatedCompositeFieldContainer[Session]
     next_page_token: str
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+    unavailable_cell_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., unavailable_cell_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class WatchSessionsRequest(_message.Message):
     __slots__ = ("user_ids", "lease_id", "from_revision")
@@ -294,14 +298,16 @@ class GetPresenceRequest(_message.Message):
 class GetPresenceResponse(_message.Message):
     __slots__ = ("header", "presences")
     class Presence(_message.Message):
-        __slots__ = ("user_id", "online", "last_seen_day")
+        __slots__ = ("user_id", "online", "last_seen_day", "unavailable")
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         ONLINE_FIELD_NUMBER: _ClassVar[int]
         LAST_SEEN_DAY_FIELD_NUMBER: _ClassVar[int]
+        UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
         user_id: str
         online: bool
         last_seen_day: _timestamp_pb2.Timestamp
-        def __init__(self, user_id: _Optional[str] = ..., online: _Optional[bool] = ..., last_seen_day: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+        unavailable: bool
+        def __init__(self, user_id: _Optional[str] = ..., online: _Optional[bool] = ..., last_seen_day: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., unavailable: _Optional[bool] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     PRESENCES_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader

@@ -176,6 +176,7 @@ def test_groups_as_json(run: Run) -> None:
         "group_id": "g",
         "role": "owner",
         "join_revision": revision,
+        "unavailable": False,
     }
     assert json.loads(run("group", "add", "g", "bob", "-o", "json").stdout)["added"] == 1
     assert json.loads(run("group", "set", "g", "--data", "y", "-o", "json").stdout)["group"]["data"] == "y"

@@ -113,6 +113,7 @@ def test_presence(served: Served) -> None:
         "user_id": "bob",
         "online": False,
         "last_seen_day": TODAY,
+        "unavailable": False,
     }
     assert served.run("presence", "alice").exit_code == 2
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.audit_log import entries_after, exported, write_export
-from kvctl.cells import cell_option, each_cell
+from kvctl.cells import cell_option, each_cell, fail_if_incomplete
 from kvctl.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each
@@ -75,7 +75,7 @@ def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int |
     \b
     kvctl audit list --user alice
     """
-    _show(settings, _newest(settings, user_id, limit, cell_id), _COLUMNS)
+    _list(settings, user_id, limit, cell_id, _COLUMNS)
 
 
 @click.command("audit", cls=Command, hidden=True)
@@ -95,21 +95,32 @@ def user_audit(settings: Settings, *, user_id: str | None, limit: int) -> None:
         "USER SHA-256": lambda each: each.user_id_sha256.hex()[:16],
         "NOTE": _COLUMNS["NOTE"],
     }
-    _show(settings, _newest(settings, user_id, limit, None), columns)
+    _list(settings, user_id, limit, None, columns)
 
 
-def _newest(settings: Settings, user_id: str | None, limit: int, cell_id: int | None) -> list[_Row]:
+def _list(
+    settings: Settings, user_id: str | None, limit: int, cell_id: int | None, columns: Columns[AuditEntry]
+) -> None:
+    from kvraft.client import DeadlineExceeded, Unavailable
+
     wanted = None if user_id is None else hashlib.sha256(user_id.encode()).digest()
     rows: list[_Row] = []
+    unavailable: list[int] = []
     with connect(settings) as client:
         for found_in, own in each_cell(settings, client, cell_id):
             matching = (
                 each for each in own.admin.all_audit_entries() if wanted in (None, each.user_id_sha256)
             )
-            rows += ((found_in, each) for _, each in zip(range(limit), matching, strict=False))
+            try:
+                rows += ((found_in, each) for _, each in zip(range(limit), matching, strict=False))
+            except (DeadlineExceeded, Unavailable):
+                if found_in is None or cell_id is not None:
+                    raise
+                unavailable.append(found_in)
     if len({found_in for found_in, _ in rows}) > 1:
         rows.sort(key=lambda row: row[1].time, reverse=True)
-    return rows[:limit]
+    _show(settings, rows[:limit], columns)
+    fail_if_incomplete(unavailable)
 
 
 def _show(settings: Settings, rows: Sequence[_Row], columns: Columns[AuditEntry]) -> None:

@@ -27,7 +27,7 @@ _MEMBERS: Columns[GroupMember] = {
 }
 _GROUPS: Columns[UserGroup] = {
     "GROUP": lambda each: to_cell(each.group_id),
-    "ROLE": lambda each: each.role,
+    "ROLE": lambda each: "(unavailable)" if each.unavailable else each.role,
     "JOINED": lambda each: each.join_revision,
 }
 _EVENTS = click.option(

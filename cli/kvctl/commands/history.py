@@ -76,7 +76,9 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
         "GROUP": lambda each: to_cell(each.group_id),
         "UNREAD": lambda each: each.unread_count,
         "ACTIVE": lambda each: each.last_entry and each.last_entry.accept_time,
-        "LAST MESSAGE": lambda each: each.last_entry and _preview(settings, each.last_entry),
+        "LAST MESSAGE": lambda each: (
+            "(unavailable)" if each.unavailable else each.last_entry and _preview(settings, each.last_entry)
+        ),
     }
     show_each(settings, found, columns)
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import asdict
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
+from kvctl.cells import fail_if_incomplete, reachable_pages
 from kvctl.commands.msg_dead import dead
 from kvctl.commands.msg_export import export
 from kvctl.commands.msg_import import import_
@@ -248,8 +250,10 @@ def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: Con
     kvctl msg queues --nonempty
     """
     with connect(settings) as client:
-        found = list(client.messages.all_queues(user_id, only_nonempty=nonempty, consistency=consistency))
-    show_each(settings, found, _QUEUES)
+        read = partial(client.messages.queues, user_id, only_nonempty=nonempty, consistency=consistency)
+        pages, unavailable = reachable_pages(read)
+    show_each(settings, [each for page in pages for each in page.queues], _QUEUES)
+    fail_if_incomplete(unavailable)
 
 
 @msg.command(cls=Command)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _COLUMNS: Columns[Presence] = {
     "USER": lambda each: to_cell(each.user_id),
-    "PRESENCE": lambda each: "online" if each.online else "offline",
+    "PRESENCE": lambda each: "unavailable" if each.unavailable else "online" if each.online else "offline",
     "LAST SEEN": lambda each: each.last_seen_day,
 }
 
@@ -41,7 +41,8 @@ def presence(
     """Show the online status of up to 100 users.
 
     A user who has blocked the viewer, or hides their presence from them, appears offline with no last-seen
-    date. With --watch, the limit is 500 users, and the watch fails over between nodes.
+    date. A user whose cell is down appears unavailable. With --watch, the limit is 500 users, and the watch
+    fails over between nodes.
 
     \b
     kvctl presence alice bob --viewer carol

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
+from kvctl.cells import fail_if_incomplete, reachable_pages
 from kvctl.connection import connect
 from kvctl.encoding import from_typed, to_cell
 from kvctl.exit_codes import ExitCode
@@ -182,11 +184,10 @@ def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency
     if bool(user_id) == (lease_id is not None):
         raise click.UsageError("specify either USER or --lease ID")
     with connect(settings) as client:
-        if lease_id is None:
-            sessions = list(client.sessions.list(user_id=user_id, consistency=consistency).sessions)
-        else:
-            sessions = list(client.sessions.all(lease_id, consistency=consistency))
-    show_each(settings, sessions, _COLUMNS)
+        read = partial(client.sessions.list, user_id=user_id, lease_id=lease_id or 0, consistency=consistency)
+        pages, unavailable = reachable_pages(read)
+    show_each(settings, [each for page in pages for each in page.sessions], _COLUMNS)
+    fail_if_incomplete(unavailable)
 
 
 @session.command(cls=Command)

@@ -57,11 +57,21 @@ class Conversation:
     """Number of messages after both the read marker and the user's own last message."""
     read_revision: int
     """The user's read marker: the revision of the last message marked as read (0: none)."""
+    unavailable: bool = False
+    """In a list, whether the group's cell is unavailable. `last_entry` is then None, and `unread_count` may
+    be too high."""
 
     @classmethod
     def of(cls, message: history_pb2.Conversation) -> Conversation:
         last = HistoryEntry.of(message.last_entry) if message.HasField("last_entry") else None
-        return cls(message.peer_id, message.group_id, last, message.unread_count, message.read_revision)
+        return cls(
+            message.peer_id,
+            message.group_id,
+            last,
+            message.unread_count,
+            message.read_revision,
+            message.unavailable,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +88,8 @@ class ConversationResult:
     conversation: Conversation
     read_markers: tuple[ReadMarker, ...]
     """Read markers of the other participants, ordered by user ID."""
+    read_markers_incomplete: bool = False
+    """Whether the markers of some group members are omitted because their cells are unavailable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +179,12 @@ class History:
         )
         response = await self._failover.call(_CONVERSATION, request)
         markers = tuple(ReadMarker(each.user_id, each.read_revision) for each in response.read_markers)
-        return ConversationResult(Header.of(response.header), Conversation.of(response.conversation), markers)
+        return ConversationResult(
+            Header.of(response.header),
+            Conversation.of(response.conversation),
+            markers,
+            response.read_markers_incomplete,
+        )
 
     async def messages(
         self,

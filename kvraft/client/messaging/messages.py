@@ -388,9 +388,11 @@ class Messages:
         page_size: int = 50,
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
+        allow_partial: bool = False,
     ) -> QueuePage:
         """Lists the queues of one user or of all users. Returns up to `page_size` (1 to 1,000) items; pass
-        the result's `next_page_token` as `page_token` to continue."""
+        the result's `next_page_token` as `page_token` to continue. With `allow_partial`, a list of all users
+        skips unavailable cells instead of raising Unavailable."""
         level, min_revision = consistency_fields(consistency)
         request = message_pb2.ListQueuesRequest(
             user_id=user_id,
@@ -399,10 +401,14 @@ class Messages:
             page_token=page_token,
             consistency=level,
             min_revision=min_revision,
+            allow_partial=allow_partial,
         )
         response = await self._failover.call(_QUEUES, request)
         return QueuePage(
-            Header.of(response.header), tuple(map(Queue.of, response.queues)), response.next_page_token
+            Header.of(response.header),
+            tuple(map(Queue.of, response.queues)),
+            response.next_page_token,
+            tuple(response.unavailable_cell_ids),
         )
 
     def all_queues(

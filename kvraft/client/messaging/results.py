@@ -186,6 +186,8 @@ class QueuePage:
     """The queues, grouped by user."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
+    unavailable_cell_ids: tuple[int, ...] = ()
+    """With `allow_partial`, the cells that this page has skipped."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -105,10 +105,12 @@ class UserGroup:
     role: GroupRole
     join_revision: int
     """The revision at which the user joined. The user receives messages sent after it."""
+    unavailable: bool = False
+    """Whether the group's cell is unavailable. The role is then unknown, and reported as MEMBER."""
 
     @classmethod
     def of(cls, message: group_pb2.ListUserGroupsResponse.UserGroup) -> UserGroup:
-        return cls(message.group_id, _ROLE_OF[message.role], message.join_revision)
+        return cls(message.group_id, _ROLE_OF[message.role], message.join_revision, message.unavailable)
 
 
 @dataclass(frozen=True, slots=True)

@@ -141,6 +141,8 @@ class SessionPage:
     """The sessions, ordered by user and device."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
+    unavailable_cell_ids: tuple[int, ...] = ()
+    """With `allow_partial`, the cells that this page has skipped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +155,9 @@ class Presence:
     last_seen_day: date | None
     """For an offline user, the UTC date on which the last session ended; None if there was none or it is
     hidden from the viewer."""
+    unavailable: bool = False
+    """Whether the user's cell is unavailable, so that their presence is unknown. In a watch, the other fields
+    may keep their last values."""
 
     @classmethod
     def of(cls, message: session_pb2.GetPresenceResponse.Presence) -> Presence:
@@ -161,6 +166,7 @@ class Presence:
             message.user_id,
             message.online,
             message.last_seen_day.ToDatetime(UTC).date() if seen else None,
+            message.unavailable,
         )
 
 

@@ -163,12 +163,18 @@ class Sessions:
         page_size: int = 50,
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
+        allow_partial: bool = False,
     ) -> SessionPage:
         """Lists the sessions of either a user or a lease. Returns up to `page_size` (1 to 1,000) items; pass
-        the result's `next_page_token` as `page_token` to continue."""
+        the result's `next_page_token` as `page_token` to continue. With `allow_partial`, a list of a lease
+        skips unavailable cells instead of raising Unavailable."""
         level, min_revision = consistency_fields(consistency)
         request = session_pb2.ListSessionsRequest(
-            page_size=page_size, page_token=page_token, consistency=level, min_revision=min_revision
+            page_size=page_size,
+            page_token=page_token,
+            consistency=level,
+            min_revision=min_revision,
+            allow_partial=allow_partial,
         )
         if (user_id != "") == (lease_id != 0):
             raise ValueError("pass either a user_id or a lease_id")
@@ -181,6 +187,7 @@ class Sessions:
             Header.of(response.header),
             tuple(map(Session.of, response.sessions)),
             response.next_page_token,
+            tuple(response.unavailable_cell_ids),
         )
 
     def all(self, lease_id: int, *, consistency: Consistency = LINEARIZABLE) -> Listing[Session]:

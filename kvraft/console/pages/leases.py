@@ -34,7 +34,9 @@ async def leases(asked: Asked) -> Mapping[str, object]:
 async def lease(asked: Asked) -> Mapping[str, object]:
     """One, with its keys and sessions."""
     found = await asked.client.lease.get(asked.number("id"), keys=True)
-    sessions = await asked.client.sessions.list(lease_id=asked.number("id"), page_size=ROWS)
+    sessions = await asked.client.sessions.list(
+        lease_id=asked.number("id"), page_size=ROWS, allow_partial=True
+    )
     return {
         "lease": found.lease,
         "of_nodes": OF_NODES,
@@ -42,6 +44,7 @@ async def lease(asked: Asked) -> Mapping[str, object]:
         "more_keys": found.more_keys,
         "sessions": sessions.sessions,
         "more_sessions": bool(sessions.next_page_token),
+        "unavailable": sessions.unavailable_cell_ids,
     }
 
 

@@ -33,10 +33,13 @@ async def queues(asked: Asked) -> Mapping[str, object]:
     if order not in ORDERS:
         raise HTTPException(400, f"queues cannot be sorted by {order!r}")
     found: list[Queue] = []
-    token = after
+    token, unavailable = after, set[int]()
     for _ in range(READS):
-        read = await asked.client.messages.queues(only_nonempty=True, page_size=PAGE_SIZE, page_token=token)
+        read = await asked.client.messages.queues(
+            only_nonempty=True, page_size=PAGE_SIZE, page_token=token, allow_partial=True
+        )
         found += read.queues
+        unavailable.update(read.unavailable_cell_ids)
         token = read.next_page_token
         if not token:
             break
@@ -53,6 +56,7 @@ async def queues(asked: Asked) -> Mapping[str, object]:
         "others": link("/queues", order=order, after=token),
         "is_all": not token and not after,
         "more": bool(token),
+        "unavailable": sorted(unavailable),
     }
 
 

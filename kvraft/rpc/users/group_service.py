@@ -4,12 +4,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from typing import cast
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine.users.core import group_rows
+from kvraft.api.shards import shard_of
+from kvraft.machine.users.core import group_rows, keys
 from kvraft.rpc.callers import Member
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import Context
@@ -58,9 +59,9 @@ class GroupServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
         user_of(state, request.user_id)
         header = self._header()
-        found, token = await self._read(
-            lambda rows: page.take(
-                _of_user(rows, request.user_id, page.after_id),
+        found, token = await self._read_available(
+            lambda rows, unavailable: page.take(
+                _of_user(rows, request.user_id, page.after_id, unavailable),
                 header.revision,
                 size_of=UserGroup.ByteSize,
                 last_of=lambda group: group.group_id,
@@ -82,9 +83,13 @@ def _group(state: StateReader, group_id: str) -> group_pb2.Group:
 
 
 def _of_user(
-    state: StateReader, user_id: str, after: str
+    state: StateReader, user_id: str, after: str, unavailable: Set[int]
 ) -> Iterator[group_pb2.ListUserGroupsResponse.UserGroup]:
     for group_id in group_rows.of_user(state, user_id, after):
+        if unavailable and shard_of(group_id) in unavailable:
+            joined = int.from_bytes(state.get(keys.user_group_key(user_id, group_id)) or b"")
+            # Released clients cannot decode an unspecified role.
+            yield UserGroup(group_id=group_id, role=group_rows.MEMBER, join_revision=joined, unavailable=True)
         # A removal reaches the user's shard after the group's.
-        if (member := group_rows.member(state, group_id, user_id)) is not None:
+        elif (member := group_rows.member(state, group_id, user_id)) is not None:
             yield UserGroup(group_id=group_id, role=member.role, join_revision=member.join_revision)

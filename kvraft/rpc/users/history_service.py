@@ -4,12 +4,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from functools import partial
 from itertools import islice
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
+from kvraft.machine import shards
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.history import conversations, history_rows
@@ -37,10 +40,14 @@ class HistoryServicer(UserService):
         if len(page.after) > _POSITION_BYTES_MAX:
             raise unknown_token()
         await self._fresh(request.consistency, request.min_revision, page.revision)
-        return await self._read(partial(self._conversations, request, page))
+        return await self._read_available(partial(self._conversations, request, page))
 
     def _conversations(
-        self, request: history_pb2.ListConversationsRequest, page: Page, state: StateReader
+        self,
+        request: history_pb2.ListConversationsRequest,
+        page: Page,
+        state: StateReader,
+        unavailable: Set[int],
     ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
         response = history_pb2.ListConversationsResponse(header=self._header())
@@ -55,9 +62,9 @@ class HistoryServicer(UserService):
                 response.next_page_token = page.token(response.header.revision, last)
                 break
             last = position
-            if (conversation := conversations.find(state, place)) is not None:
-                response.conversations.append(conversation.summary())
-                size_bytes += response.conversations[-1].ByteSize()
+            if (summary := _summary(state, place, unavailable)) is not None:
+                response.conversations.append(summary)
+                size_bytes += summary.ByteSize()
         return response
 
     async def GetConversation(
@@ -65,7 +72,14 @@ class HistoryServicer(UserService):
     ) -> history_pb2.GetConversationResponse:
         check_fields(request)
         await self._fresh(request.consistency, request.min_revision)
-        return await self._read(partial(self._conversation, request))
+        response = await self._read(partial(self._conversation, request))
+        if request.group_id:
+            markers, response.read_markers_incomplete = await self._read_available(
+                partial(_unblocked, request.user_id, list(response.read_markers))
+            )
+            del response.read_markers[:]
+            response.read_markers.extend(markers)
+        return response
 
     def _conversation(
         self, request: history_pb2.GetConversationRequest, state: StateReader
@@ -80,7 +94,7 @@ class HistoryServicer(UserService):
         )
         if not group_id or group_rows.member(state, group_id, user_id) is not None:
             for reader_id, revision in conversation.markers():
-                if reader_id != user_id and not (group_id and blocks.is_between(state, user_id, reader_id)):
+                if reader_id != user_id:
                     response.read_markers.add(user_id=reader_id, read_revision=revision)
         return response
 
@@ -119,6 +133,28 @@ class HistoryServicer(UserService):
         return history_pb2.ListHistoryResponse(
             header=header, entries=map(conversations.shown, found), next_page_token=token
         )
+
+
+def _summary(
+    state: StateReader, place: history_rows.Place, unavailable: Set[int]
+) -> history_pb2.Conversation | None:
+    """Returns an entry of the conversation list. Without its log, it has what the user's view records."""
+    if not unavailable or shards.of_row(place.log().thread()) not in unavailable:
+        conversation = conversations.find(state, place)
+        return None if conversation is None else conversation.summary()
+    view = history_rows.decode_thread(state.get(place.thread()) or b"")
+    summary = conversations.Conversation(state, place, view, place.log(), history_rows.Thread()).summary()
+    summary.unavailable = True
+    return summary
+
+
+def _unblocked(
+    user_id: str, markers: list[history_pb2.ReadMarker], state: StateReader, unavailable: Set[int]
+) -> tuple[list[history_pb2.ReadMarker], bool]:
+    """Returns the markers that no block hides, and whether others are omitted because a block might."""
+    unblocked = [each for each in markers if not blocks.is_between(state, user_id, each.user_id)]
+    known = [each for each in unblocked if shard_of(each.user_id) not in unavailable]
+    return known, len(known) < len(unblocked)
 
 
 class SettingsServicer(UserService):

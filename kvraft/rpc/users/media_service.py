@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine.users.media import media_rows, media_shares
 from kvraft.media.settings import MediaSettings
@@ -28,6 +29,7 @@ from kvraft.rpc.users.media_keeper import MediaKeeper
 from kvraft.rpc.users.media_slots import Slots
 from kvraft.rpc.users.media_upload import Upload
 from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import media_pb2
 
 CHUNK_BYTES = 128 << 10
@@ -185,9 +187,20 @@ class MediaServicer(UserService):
         for delay_s in _SHARE_DELAYS_S if is_early else (0,):
             await asyncio.sleep(delay_s)
             await self._fresh(request.consistency, request.min_revision)
-            if (row := await self._read(lambda state: media_shares.readable(state, *ids))) is not None:
+            if (row := await self._readable(*ids)) is not None:
                 return row
         raise RequestError.of(Reason.MEDIA_NOT_FOUND)
+
+    async def _readable(self, user_id: str, media_id: str, viewer_id: str) -> MediaRow | None:
+        """One share is enough, even if the file was also sent to a group whose cell is unavailable."""
+
+        def read(state: StateReader) -> MediaRow | None:
+            return media_shares.readable(state, user_id, media_id, viewer_id)
+
+        row, unavailable = await self._read_available(lambda state, skipped: (read(state), skipped))
+        if unavailable and (row is None or shard_of(viewer_id) in unavailable):
+            return await self._read(read)
+        return row
 
 
 def _visible(request: Read, row: MediaRow) -> media_pb2.Media:

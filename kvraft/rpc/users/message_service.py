@@ -135,6 +135,7 @@ class MessageServicer(UserService):
             request,
             context,
             span_of=lambda each: QueuePage(each).span,
+            empty=lambda: message_pb2.ListQueuesResponse(header=self._header()),
         )
         return response
 

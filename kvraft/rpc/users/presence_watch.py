@@ -21,11 +21,17 @@ from kvraft.rpc.users.session_requests import watched_users
 from kvraft.v1 import session_pb2
 
 IDLE_INTERVAL_S = 10.0
+_Entry = tuple[Presence, bool]
+"""A user's presence, and whether their cell is unavailable."""
 
 
-def presence_message(user_id: str, seen: Presence) -> session_pb2.GetPresenceResponse.Presence:
+def presence_message(
+    user_id: str, seen: Presence, is_unavailable: bool
+) -> session_pb2.GetPresenceResponse.Presence:
     """Returns a user's entry in a response."""
-    message = session_pb2.GetPresenceResponse.Presence(user_id=user_id, online=seen.online)
+    message = session_pb2.GetPresenceResponse.Presence(
+        user_id=user_id, online=seen.online, unavailable=is_unavailable
+    )
     if seen.last_seen_day_ms:
         message.last_seen_day.FromMilliseconds(seen.last_seen_day_ms)
     return message
@@ -46,7 +52,7 @@ class PresenceWatch:
         """Serves a subscription until the client leaves. Raises RequestError, also when the node stops."""
         node, user_ids = self._node, watched_users(request)
         clock, ready = asyncio.get_running_loop().time, asyncio.Event()
-        sent: dict[str, Presence] = {}
+        sent: dict[str, _Entry] = {}
         due_s = 0.0
         await node.fresh()
         with (
@@ -60,10 +66,10 @@ class PresenceWatch:
                 changed = subscription.take() if sent else user_ids
                 if node.cells.is_sharded:
                     remote.follow(changed)
-                    if not sent and None in remote.seen.values():
+                    if not sent and remote.is_waiting:
                         await ready.wait()  # the first response has every user
                         continue
-                response = self._changes(request.viewer_id, changed, sent, remote.seen)
+                response = self._changes(request.viewer_id, changed, sent, remote)
                 if response.presences or clock() >= due_s:
                     await send(context, response, self._reader_timeout_s)
                     due_s = clock() + IDLE_INTERVAL_S
@@ -77,15 +83,18 @@ class PresenceWatch:
         self,
         viewer_id: str,
         user_ids: list[str],
-        sent: dict[str, Presence],
-        remote: dict[str, Presence | None],
+        sent: dict[str, _Entry],
+        remote: RemotePresence,
     ) -> session_pb2.WatchPresenceResponse:
         """Returns the entries that differ from `sent`, and updates it."""
         state = self._node.state
         response = session_pb2.WatchPresenceResponse(header=self._headers.at(self._node.revision))
         for user_id in user_ids:
-            seen = remote[user_id] if user_id in remote else presence(state, user_id, viewer_id)
-            if seen is not None and sent.get(user_id) != seen:
-                sent[user_id] = seen
-                response.presences.append(presence_message(user_id, seen))
+            seen = remote.seen[user_id] if user_id in remote.seen else presence(state, user_id, viewer_id)
+            if is_unavailable := user_id in remote.unavailable:
+                # A client that does not know the mark keeps showing what it has.
+                seen = sent[user_id][0] if user_id in sent else Presence(online=False)
+            if seen is not None and sent.get(user_id) != (seen, is_unavailable):
+                sent[user_id] = seen, is_unavailable
+                response.presences.append(presence_message(user_id, seen, is_unavailable))
         return response

@@ -12,7 +12,6 @@ from typing import Any
 from google.protobuf.message import Message
 
 from kvraft.api import errors
-from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine.users.queues import push_feed
 from kvraft.node.serving import Serving
@@ -88,10 +87,8 @@ class PushServicer(UserService):
 
         async def is_ready(cell_id: int) -> bool:
             request = ReadRowsRequest(ranges=[{"start": start, "end": end, "limit": 1}])
-            try:
-                return bool((await cells.read_rows(cell_id, request)).pages[0].rows)
-            except RequestError:
-                return False
+            response = await cells.optional(cell_id, lambda: cells.read_rows(cell_id, request))
+            return response is not None and bool(response.pages[0].rows)
 
         others = set(cells.shard_map().owners) - {cells.cell_id}
         tasks = [asyncio.create_task(is_ready(cell_id)) for cell_id in others]

@@ -71,7 +71,8 @@ class SessionServicer(UserService):
         if node.cells.is_sharded and not is_tunneled():
             SessionPage.of(request)
             # WatchSessions continues from this revision in cell 0. Taken first, it can only repeat events.
-            home_revision = (await node.cells.read_home([])).revision
+            # So can the map's version, which is an earlier revision of cell 0.
+            home_revision = await node.cells.probe(0) or node.cells.shard_map().version
         response: session_pb2.ListSessionsResponse = await list_across_cells(
             self._router,
             _LIST,
@@ -79,6 +80,7 @@ class SessionServicer(UserService):
             request,
             context,
             span_of=lambda each: SessionPage.of(each).span,
+            empty=lambda: session_pb2.ListSessionsResponse(header=self._header()),
         )
         response.header.revision = home_revision or response.header.revision
         return response
@@ -104,12 +106,15 @@ class SessionServicer(UserService):
     ) -> session_pb2.GetPresenceResponse:
         check_presence(request)
         await self._fresh(request.consistency, request.min_revision)
-        seen = await self._read(
-            lambda state: [presence(state, user_id, request.viewer_id) for user_id in request.user_ids]
+        entries = await self._read_available(
+            lambda state, unavailable: [
+                presence_message(
+                    each, presence(state, each, request.viewer_id), shard_of(each) in unavailable
+                )
+                for each in request.user_ids
+            ]
         )
-        return session_pb2.GetPresenceResponse(
-            header=self._header(), presences=map(presence_message, request.user_ids, seen)
-        )
+        return session_pb2.GetPresenceResponse(header=self._header(), presences=entries)
 
     async def WatchPresence(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
         await self._presence.serve(request, context)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import TypeVar
 
 from kvraft.api.errors import RequestError
@@ -10,7 +10,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core.rows import find_user
 from kvraft.node.serving import Serving
-from kvraft.rpc.freshness import until_fresh
+from kvraft.rpc.freshness import SHARD, until_fresh
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import common_pb2
@@ -34,6 +34,16 @@ class UserService:
     async def _read(self, read: Callable[[StateReader], T]) -> T:
         """Runs a read of a fresh state that may need rows of other cells. It may run several times."""
         return await self._node.cells.read(read)
+
+    async def _read_available(self, read: Callable[[StateReader, Set[int]], T]) -> T:
+        """Like `_read`, but `read` also receives the unavailable shards, whose rows appear absent."""
+
+        def checked(state: StateReader, unavailable: Set[int]) -> T:
+            if SHARD.get() in unavailable:  # the request's own shard has left meanwhile
+                raise RequestError.of(Reason.SHARD_MOVED)
+            return read(state, unavailable)
+
+        return await self._node.cells.read_available(checked)
 
     def _header(self) -> common_pb2.ResponseHeader:
         """Returns the header of a read of the state as it is now."""

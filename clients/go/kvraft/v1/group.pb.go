@@ -1477,7 +1477,9 @@ type ListUserGroupsResponse_UserGroup struct {
 	// Role of a member within the group.
 	Role GroupRole `protobuf:"varint,2,opt,name=role,proto3,enum=kvraft.v1.GroupRole" json:"role,omitempty"`
 	// The revision at which the user joined.
-	JoinRevision  uint64 `protobuf:"varint,3,opt,name=join_revision,json=joinRevision,proto3" json:"join_revision,omitempty"`
+	JoinRevision uint64 `protobuf:"varint,3,opt,name=join_revision,json=joinRevision,proto3" json:"join_revision,omitempty"`
+	// Whether the group's cell is unavailable. The role is then unknown, and reported as MEMBER.
+	Unavailable   bool `protobuf:"varint,4,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1531,6 +1533,13 @@ func (x *ListUserGroupsResponse_UserGroup) GetJoinRevision() uint64 {
 		return x.JoinRevision
 	}
 	return 0
+}
+
+func (x *ListUserGroupsResponse_UserGroup) GetUnavailable() bool {
+	if x != nil {
+		return x.Unavailable
+	}
+	return false
 }
 
 var File_kvraft_v1_group_proto protoreflect.FileDescriptor
@@ -1635,15 +1644,16 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x128\n" +
 	"\vconsistency\x18\x04 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x05 \x01(\x04R\vminRevision\"\xaf\x02\n" +
+	"\fmin_revision\x18\x05 \x01(\x04R\vminRevision\"\xd2\x02\n" +
 	"\x16ListUserGroupsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12C\n" +
 	"\x06groups\x18\x02 \x03(\v2+.kvraft.v1.ListUserGroupsResponse.UserGroupR\x06groups\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x1au\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x1a\x97\x01\n" +
 	"\tUserGroup\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
-	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision*j\n" +
+	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision\x12 \n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable*j\n" +
 	"\tGroupRole\x12\x1a\n" +
 	"\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n" +

@@ -171,7 +171,10 @@ type Conversation struct {
 	// messages and membership events do not count.
 	UnreadCount uint64 `protobuf:"varint,4,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
 	// The user's read marker: the revision of the last message marked as read (0: none).
-	ReadRevision  uint64 `protobuf:"varint,5,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
+	ReadRevision uint64 `protobuf:"varint,5,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
+	// In a list, whether the group's cell is unavailable. `last_entry` is then unset, and `unread_count`
+	// may be too high, because it includes deleted and expired entries and membership events.
+	Unavailable   bool `protobuf:"varint,6,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -250,6 +253,13 @@ func (x *Conversation) GetReadRevision() uint64 {
 		return x.ReadRevision
 	}
 	return 0
+}
+
+func (x *Conversation) GetUnavailable() bool {
+	if x != nil {
+		return x.Unavailable
+	}
+	return false
 }
 
 type isConversation_Conversation interface {
@@ -594,9 +604,11 @@ type GetConversationResponse struct {
 	// The requested conversation.
 	Conversation *Conversation `protobuf:"bytes,2,opt,name=conversation,proto3" json:"conversation,omitempty"`
 	// Read markers of the other participants, by user ID. Empty for a former member of a group.
-	ReadMarkers   []*ReadMarker `protobuf:"bytes,3,rep,name=read_markers,json=readMarkers,proto3" json:"read_markers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReadMarkers []*ReadMarker `protobuf:"bytes,3,rep,name=read_markers,json=readMarkers,proto3" json:"read_markers,omitempty"`
+	// Whether the markers of some group members are omitted because their cells are unavailable.
+	ReadMarkersIncomplete bool `protobuf:"varint,4,opt,name=read_markers_incomplete,json=readMarkersIncomplete,proto3" json:"read_markers_incomplete,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *GetConversationResponse) Reset() {
@@ -648,6 +660,13 @@ func (x *GetConversationResponse) GetReadMarkers() []*ReadMarker {
 		return x.ReadMarkers
 	}
 	return nil
+}
+
+func (x *GetConversationResponse) GetReadMarkersIncomplete() bool {
+	if x != nil {
+		return x.ReadMarkersIncomplete
+	}
+	return false
 }
 
 // Request for ListHistory.
@@ -875,14 +894,15 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12;\n" +
 	"\vaccept_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"acceptTime\x12\x18\n" +
-	"\adeleted\x18\x04 \x01(\bR\adeleted\"\xd6\x01\n" +
+	"\adeleted\x18\x04 \x01(\bR\adeleted\"\xf8\x01\n" +
 	"\fConversation\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x126\n" +
 	"\n" +
 	"last_entry\x18\x03 \x01(\v2\x17.kvraft.v1.HistoryEntryR\tlastEntry\x12!\n" +
 	"\funread_count\x18\x04 \x01(\x04R\vunreadCount\x12#\n" +
-	"\rread_revision\x18\x05 \x01(\x04R\freadRevisionB\x0e\n" +
+	"\rread_revision\x18\x05 \x01(\x04R\freadRevision\x12 \n" +
+	"\vunavailable\x18\x06 \x01(\bR\vunavailableB\x0e\n" +
 	"\fconversation\"J\n" +
 	"\n" +
 	"ReadMarker\x12\x17\n" +
@@ -905,11 +925,12 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\bgroup_id\x18\x03 \x01(\tH\x00R\agroupId\x128\n" +
 	"\vconsistency\x18\x04 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
 	"\fmin_revision\x18\x05 \x01(\x04R\vminRevisionB\x0e\n" +
-	"\fconversation\"\xc3\x01\n" +
+	"\fconversation\"\xfb\x01\n" +
 	"\x17GetConversationResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
 	"\fconversation\x18\x02 \x01(\v2\x17.kvraft.v1.ConversationR\fconversation\x128\n" +
-	"\fread_markers\x18\x03 \x03(\v2\x15.kvraft.v1.ReadMarkerR\vreadMarkers\"\xee\x02\n" +
+	"\fread_markers\x18\x03 \x03(\v2\x15.kvraft.v1.ReadMarkerR\vreadMarkers\x126\n" +
+	"\x17read_markers_incomplete\x18\x04 \x01(\bR\x15readMarkersIncomplete\"\xee\x02\n" +
 	"\x12ListHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +

@@ -3090,7 +3090,9 @@ type ListQueuesRequest struct {
 	// Read consistency (default LINEARIZABLE).
 	Consistency Consistency `protobuf:"varint,5,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision uint64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// Whether a list of all users skips unavailable cells instead of failing.
+	AllowPartial  bool `protobuf:"varint,7,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3167,6 +3169,13 @@ func (x *ListQueuesRequest) GetMinRevision() uint64 {
 	return 0
 }
 
+func (x *ListQueuesRequest) GetAllowPartial() bool {
+	if x != nil {
+		return x.AllowPartial
+	}
+	return false
+}
+
 // Response from ListQueues.
 type ListQueuesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3176,8 +3185,10 @@ type ListQueuesResponse struct {
 	Queues []*Queue `protobuf:"bytes,2,rep,name=queues,proto3" json:"queues,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// With `allow_partial`, the cells that this page has skipped. Later pages do not return to them.
+	UnavailableCellIds []uint32 `protobuf:"varint,4,rep,packed,name=unavailable_cell_ids,json=unavailableCellIds,proto3" json:"unavailable_cell_ids,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ListQueuesResponse) Reset() {
@@ -3229,6 +3240,13 @@ func (x *ListQueuesResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListQueuesResponse) GetUnavailableCellIds() []uint32 {
+	if x != nil {
+		return x.UnavailableCellIds
+	}
+	return nil
 }
 
 // Request for PurgeQueue.
@@ -6594,7 +6612,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"m\n" +
 	"\x10GetQueueResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n" +
-	"\x05queue\x18\x02 \x01(\v2\x10.kvraft.v1.QueueR\x05queue\"\xea\x01\n" +
+	"\x05queue\x18\x02 \x01(\v2\x10.kvraft.v1.QueueR\x05queue\"\x8f\x02\n" +
 	"\x11ListQueuesRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12#\n" +
 	"\ronly_nonempty\x18\x02 \x01(\bR\fonlyNonempty\x12\x1b\n" +
@@ -6602,11 +6620,13 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x128\n" +
 	"\vconsistency\x18\x05 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\"\x99\x01\n" +
+	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\x12#\n" +
+	"\rallow_partial\x18\a \x01(\bR\fallowPartial\"\xcb\x01\n" +
 	"\x12ListQueuesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12(\n" +
 	"\x06queues\x18\x02 \x03(\v2\x10.kvraft.v1.QueueR\x06queues\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"~\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x120\n" +
+	"\x14unavailable_cell_ids\x18\x04 \x03(\rR\x12unavailableCellIds\"~\n" +
 	"\x11PurgeQueueRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +

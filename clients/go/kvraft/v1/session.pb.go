@@ -1309,7 +1309,9 @@ type ListSessionsRequest struct {
 	// Read consistency (default LINEARIZABLE).
 	Consistency Consistency `protobuf:"varint,5,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision uint64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// Whether a list of a lease skips unavailable cells instead of failing.
+	AllowPartial  bool `protobuf:"varint,7,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1397,6 +1399,13 @@ func (x *ListSessionsRequest) GetMinRevision() uint64 {
 	return 0
 }
 
+func (x *ListSessionsRequest) GetAllowPartial() bool {
+	if x != nil {
+		return x.AllowPartial
+	}
+	return false
+}
+
 type isListSessionsRequest_Owner interface {
 	isListSessionsRequest_Owner()
 }
@@ -1424,8 +1433,10 @@ type ListSessionsResponse struct {
 	Sessions []*Session `protobuf:"bytes,2,rep,name=sessions,proto3" json:"sessions,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// With `allow_partial`, the cells that this page has skipped. Later pages do not return to them.
+	UnavailableCellIds []uint32 `protobuf:"varint,4,rep,packed,name=unavailable_cell_ids,json=unavailableCellIds,proto3" json:"unavailable_cell_ids,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ListSessionsResponse) Reset() {
@@ -1477,6 +1488,13 @@ func (x *ListSessionsResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListSessionsResponse) GetUnavailableCellIds() []uint32 {
+	if x != nil {
+		return x.UnavailableCellIds
+	}
+	return nil
 }
 
 // Request for WatchSessions. Exactly one of `user_ids` and `lease_id` is set.
@@ -1932,7 +1950,10 @@ type GetPresenceResponse_Presence struct {
 	Online bool `protobuf:"varint,2,opt,name=online,proto3" json:"online,omitempty"`
 	// For an offline user, the start of the UTC day on which the last session ended. Unset if there
 	// was no session or the user is hidden from the viewer.
-	LastSeenDay   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=last_seen_day,json=lastSeenDay,proto3" json:"last_seen_day,omitempty"`
+	LastSeenDay *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=last_seen_day,json=lastSeenDay,proto3" json:"last_seen_day,omitempty"`
+	// Whether the user's cell is unavailable, so that their presence is unknown. The other fields then
+	// repeat the last values that the watch has sent, or are unset.
+	Unavailable   bool `protobuf:"varint,4,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1986,6 +2007,13 @@ func (x *GetPresenceResponse_Presence) GetLastSeenDay() *timestamppb.Timestamp {
 		return x.LastSeenDay
 	}
 	return nil
+}
+
+func (x *GetPresenceResponse_Presence) GetUnavailable() bool {
+	if x != nil {
+		return x.Unavailable
+	}
+	return false
 }
 
 var File_kvraft_v1_session_proto protoreflect.FileDescriptor
@@ -2078,7 +2106,7 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"u\n" +
 	"\x12GetSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12,\n" +
-	"\asession\x18\x02 \x01(\v2\x12.kvraft.v1.SessionR\asession\"\xef\x01\n" +
+	"\asession\x18\x02 \x01(\v2\x12.kvraft.v1.SessionR\asession\"\x94\x02\n" +
 	"\x13ListSessionsRequest\x12\x19\n" +
 	"\auser_id\x18\x01 \x01(\tH\x00R\x06userId\x12\x1b\n" +
 	"\blease_id\x18\x02 \x01(\x04H\x00R\aleaseId\x12\x1b\n" +
@@ -2086,12 +2114,14 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x128\n" +
 	"\vconsistency\x18\x05 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x06 \x01(\x04R\vminRevisionB\a\n" +
-	"\x05owner\"\xa1\x01\n" +
+	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\x12#\n" +
+	"\rallow_partial\x18\a \x01(\bR\fallowPartialB\a\n" +
+	"\x05owner\"\xd3\x01\n" +
 	"\x14ListSessionsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
 	"\bsessions\x18\x02 \x03(\v2\x12.kvraft.v1.SessionR\bsessions\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"q\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x120\n" +
+	"\x14unavailable_cell_ids\x18\x04 \x03(\rR\x12unavailableCellIds\"q\n" +
 	"\x14WatchSessionsRequest\x12\x19\n" +
 	"\buser_ids\x18\x01 \x03(\tR\auserIds\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12#\n" +
@@ -2116,14 +2146,15 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\tviewer_id\x18\x01 \x01(\tR\bviewerId\x12\x19\n" +
 	"\buser_ids\x18\x02 \x03(\tR\auserIds\x128\n" +
 	"\vconsistency\x18\x03 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"\x8c\x02\n" +
+	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"\xaf\x02\n" +
 	"\x13GetPresenceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12E\n" +
-	"\tpresences\x18\x02 \x03(\v2'.kvraft.v1.GetPresenceResponse.PresenceR\tpresences\x1a{\n" +
+	"\tpresences\x18\x02 \x03(\v2'.kvraft.v1.GetPresenceResponse.PresenceR\tpresences\x1a\x9d\x01\n" +
 	"\bPresence\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x16\n" +
 	"\x06online\x18\x02 \x01(\bR\x06online\x12>\n" +
-	"\rlast_seen_day\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vlastSeenDay\"N\n" +
+	"\rlast_seen_day\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vlastSeenDay\x12 \n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"N\n" +
 	"\x14WatchPresenceRequest\x12\x1b\n" +
 	"\tviewer_id\x18\x01 \x01(\tR\bviewerId\x12\x19\n" +
 	"\buser_ids\x18\x02 \x03(\tR\auserIds\"\x91\x01\n" +

@@ -4,7 +4,7 @@ const USER = "/v1/users/{userId}";
 
 export class People {
   #app;
-  presence = new Map(); // user ID -> { online, lastSeenDay }
+  presence = new Map(); // user ID -> { online, lastSeenDay, unavailable }
   contacts = new Set();
   blocked = new Set();
   visibility = "PRESENCE_VISIBILITY_EVERYONE";

@@ -24,7 +24,8 @@ export function dayName(time) {
 }
 
 // The cluster records only the UTC day on which a user was last online.
-export function presenceText({ online, lastSeenDay } = {}) {
+export function presenceText({ online, lastSeenDay, unavailable } = {}) {
+  if (unavailable) return "";
   if (online) return "online";
   if (!lastSeenDay) return "";
   if (Date.now() - Date.parse(lastSeenDay) < 86_400_000) return "last seen recently";
