@@ -24,7 +24,7 @@ Modules:
     results, answers        command results and their encoding
     send_result             the pre-encoded result of a send
     plain, protowire        decodes and encodes the most frequent messages without protobuf objects
-    features                the feature level of each behaviour change
+    features                the feature level of each behavior change
     work                    deterministic cost accounting
     new_beginning           prepares the state of a restored or recovered cluster
     snapshot_check          validates a received snapshot

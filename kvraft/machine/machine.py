@@ -1,12 +1,11 @@
-"""Applies Raft entries: batches of commands, under the leader's clock, each with its revision.
+"""Applies Raft entries: batches of commands, stamped with the leader's clock.
 
-The machine's own memory is one row (`keys.MACHINE`), written once an entry, in the same
-transaction as everything the entry changed: a state is never without its revision.
+The revision and replicated time are one row (`keys.MACHINE`), written once per entry in the same transaction
+as the entry's changes, so a state always has its revision.
 
-An entry may hold more work than a node can do between two heartbeats, so applying one pauses between two
-commands whenever the caller's allowance of work is used up (`kvraft.machine.work` says what that is). At a
-pause everything is as at the end of an entry, but that the entry is not over: the state may be read, and its
-revision stands for what it holds. What may not be done is to take it for the state at an index of the log.
+An entry may take longer than a heartbeat interval, so `apply` pauses between commands when the caller's work
+allowance is used up (`kvraft.machine.work`). At such a pause the state is consistent with its revision and
+may be read, but it does not correspond to any log index.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ from kvraft.storage.interfaces import Change, StateReader, StateTransaction
 BATCH_VERSION = 1
 """The format of `CommandBatch` this machine applies."""
 TIME_MS_MAX = 253_402_300_799_999
-"""The end of the year 9999, of which a Timestamp knows no more: a stamp beyond it counts as this one."""
+"""The end of the year 9999, the limit of a Timestamp. Later times are clamped to it."""
 
 # format version, revision, clock
 _MEMORY = struct.Struct(">BQQ")
@@ -67,7 +66,7 @@ ResultT = TypeVar("ResultT")
 
 @dataclass(frozen=True, slots=True)
 class AppliedGroup:
-    """The answers to one group of commands, in their order."""
+    """The responses to one group of commands, in order."""
 
     origin_id: int
     group_id: int
@@ -112,29 +111,28 @@ class Machine:
         self._has_request_id = False
         self._clients = Clients(state)
         self._caller = NOBODY
-        """Whose command is executed."""
+        """The caller of the current command."""
         self._level = features.LATEST
         self.allowance = ENDLESS
-        """How much work may be done until `apply` pauses. The caller gives it; it may end below 0."""
+        """The work that remains until `apply` pauses. The caller sets it; it may become negative."""
         self._work = 0
-        """What was done so far, on this node since it began."""
+        """The total work of this instance."""
         self.is_amid_command = False
-        """Whether `apply` pauses where a command is not over, and what it did is not to be read. At the first
-        such pause it has done nothing yet."""
+        """Whether `apply` is paused inside a command, whose changes must not be read. At the first such
+        pause, the command has changed nothing yet."""
         self.changes: list[tuple[int, list[Change]]] = []
-        """What was changed since the entry began or went on that can be watched, by revision."""
+        """The watchable changes since the entry began or resumed, by revision."""
         self.touched = Touched()
-        """What was done in user data since then."""
+        """The changes to user data since then."""
 
     def apply(self, data: bytes, term: int, level: int = features.LATEST) -> Iterator[AppliedGroup | None]:
-        """Applies the `CommandBatch` of one entry, which is of `term`: each group as it is done, and None
-        where it pauses. It must be gone through to the end before another entry is begun. `level` is the
-        feature level of the last configuration before the entry.
+        """Applies the `CommandBatch` of an entry of `term`. Yields each group when it completes, and None at
+        each pause. The iterator must be exhausted before the next entry. `level` is the feature level of the
+        last configuration before the entry.
 
-        What is no batch changes nothing, and what is no command of one is answered so: the log holds it on
-        every node, each must come to the same, and none could ever start again if it stopped there. What a
-        newer version may have meant is another matter. Raises UnknownCommandError, which must stop the node.
-        """
+        A malformed batch changes nothing and a malformed command gets an error result: every node has the
+        entry in its log, so stopping there would stop them all permanently. Data that a newer version may
+        understand raises UnknownCommandError instead, which must stop the node."""
         self._begin()
         self._level = level
         batch = _decode_batch(data)
@@ -155,7 +153,7 @@ class Machine:
         self._write_memory()
 
     def skip_to(self, revision: int) -> None:
-        """Raises the revision, between two entries: no number up to it is given to a change any more."""
+        """Advances the revision between two entries. Later changes get higher revisions."""
         assert revision >= self.revision, (revision, self.revision)
         self.revision = revision
         self._write_memory()
@@ -203,7 +201,7 @@ class Machine:
             return known
         self._has_request_id = bool(fingerprint)
         if self._caller.rights_revision and rights_changed(self._state, self._caller):
-            return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not remembered: it is to come again
+            return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not stored: the caller retries
         if command.HasField("list"):
             answer = yield from self._execute_list(data, command.list, term)
         elif (scanned := plain.of_command(data, 1)[0]) is not None:
@@ -218,7 +216,7 @@ class Machine:
         return answer
 
     def _recall(self, data: bytes, command: command_pb2.Command) -> tuple[bytes, Answer | None]:
-        """Returns the fingerprint of a command that may come again, and what it was answered if it did."""
+        """Returns the fingerprint of a deduplicated command, and its stored response if it is a retry."""
         if command.client_id:
             fingerprint, recall = fingerprint_of(data, command.client_id), self._clients.recall
         elif command.idempotency_key:
@@ -231,8 +229,8 @@ class Machine:
     def _execute_list(
         self, data: bytes, commands: command_pb2.CommandList, term: int
     ) -> Generator[None, None, Answer]:
-        """Executes each command by itself. Once they have cost or answered what a list may, the rest is
-        refused."""
+        """Executes each command separately, and refuses the rest once the work or response limit is
+        reached."""
         answers: list[Answer] = []
         left, answer_bytes_left = LIST_WORK_MAX, LIST_ANSWER_BYTES_MAX
         parsed = commands.commands
@@ -247,7 +245,7 @@ class Machine:
             answer = done if isinstance(done, Answer) else (yield from done)
             answers.append(answer)
             left -= self._work - before
-            if answer.result is not PLAIN_PUT:  # as most are
+            if answer.result is not PLAIN_PUT:  # the common case returns nothing
                 answer_bytes_left -= returned_bytes(answer.result)
         return Answer(self.revision, ListResult(tuple(answers)))
 
@@ -272,7 +270,7 @@ class Machine:
         return self._finish(space, result, changed=users.changed)
 
     def _execute(self, command: command_pb2.Command, term: int) -> Answer | Generator[None, None, Answer]:
-        """Does a command, or what is left to do of one that goes in steps."""
+        """Executes a command, or returns the remaining steps of a long one."""
         if self.shards is not None and (shard := routing.shard_of_command(command)) is not None:
             if refused := routing.refusal(self.shards, shard, self._has_request_id):
                 return Answer(self.revision, refused)
@@ -348,7 +346,7 @@ class Machine:
             case "cell":
                 return self._execute_cell(space, command)
             case "list":
-                result = Failed(Reason.INVALID_ARGUMENT)  # inside of another one
+                result = Failed(Reason.INVALID_ARGUMENT)  # lists cannot be nested
             case None if not len(UnknownFieldSet(command)):
                 result = Failed(Reason.INVALID_ARGUMENT)
             case kind:
@@ -371,8 +369,8 @@ class Machine:
     def _run_steps(
         self, users: UserSpace, steps: Generator[int, None, ResultT]
     ) -> Generator[None, None, ResultT]:
-        """A command that is more work than is allowed now pauses, as often as it has to. Nothing of it is
-        seen before it is over, nor does anything else happen meanwhile."""
+        """Runs the steps of a command, pausing whenever the allowance is used up. Its changes stay invisible,
+        and no other command runs, until it completes."""
         charged = 0
         while True:
             try:
@@ -406,8 +404,7 @@ class Machine:
         self._work += work
 
     def _finish(self, space: KvSpace, result: Result, changed: bool) -> Answer:
-        """A command that changes something is given the next revision; one that changes nothing leaves the
-        state as it is."""
+        """Charges a command's work, and advances the revision if the command changed something."""
         self._spend(space.work)
         if changed or space.changes:
             self.revision = space.revision
@@ -435,8 +432,8 @@ class Machine:
 
 
 def _decode_batch(data: bytes) -> command_pb2.CommandBatch | None:
-    """Decodes a batch; None if it is none. Every version of `CommandBatch` has a number from 1 on and can be
-    decoded by all others, so that it is the same on every node whether something is one."""
+    """Decodes a batch, or returns None if it is malformed. Every format of `CommandBatch` has a version of at
+    least 1 and is decodable by all releases, so all nodes agree on that."""
     try:
         batch = command_pb2.CommandBatch.FromString(data)
     except DecodeError:
@@ -450,7 +447,7 @@ def read_memory(reader: StateReader) -> tuple[int, int]:
 
 
 def decode_memory(row: bytes) -> tuple[int, int]:
-    """Returns the revision and the replicated time, in milliseconds, of a state by its `keys.MACHINE` row."""
+    """Returns the revision and the replicated time, in milliseconds, in a `keys.MACHINE` row."""
     version, revision, clock_ms = _MEMORY.unpack(row)
     if version != _MEMORY_VERSION:
         raise UnknownCommandError(

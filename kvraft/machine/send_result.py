@@ -1,7 +1,7 @@
-"""What a send answers. A disk format: every node must write the same bytes.
+"""The result of a send. This is a disk format: every node must write the same bytes.
 
-Every node keeps the answer twice, for the message's id and for the caller's number, and only one tells it. So
-it is packed once, and becomes protobuf where it is told.
+Every node stores it twice, under the message ID and the request ID, but only one node responds. It is
+therefore packed once, and converted to protobuf only for the response.
 """
 
 from __future__ import annotations
@@ -12,25 +12,25 @@ from dataclasses import dataclass
 from kvraft.machine.protowire import Writer
 from kvraft.v1 import message_pb2
 
-# whether it is a duplicate, outcome, revision, when it was accepted, how many queues hold it; devices follow
+# duplicate flag, outcome, revision, accept time, number of queues; followed by the devices
 _HEAD = struct.Struct("<?BQQI")
-# whether its queue is full, the number there, length of the names; these follow: <user> 00 <device>
+# queue-full flag, sequence number, length of the IDs; followed by <user> 00 <device>
 _DEVICE = struct.Struct("<?QB")
 
 
 @dataclass
 class SendResult:
-    """Of a message that was accepted, now or before."""
+    """The result of an accepted or duplicate message."""
 
     packed: bytes
 
     def add_device(self, device_id: str, seq: int | None, user_id: str = "") -> None:
-        """Adds the number that a device's queue gave to the message; None: it is full."""
+        """Adds the message's sequence number in a device's queue, or None if the queue is full."""
         names = user_id.encode() + b"\0" + device_id.encode()
         self.packed += _DEVICE.pack(seq is None, seq or 0, len(names)) + names
 
     def again(self) -> SendResult:
-        """Returns the answer to the same message once more."""
+        """Returns the result for a duplicate of the message."""
         return SendResult(b"\x01" + self.packed[1:])
 
     @property
@@ -54,8 +54,7 @@ class SendResult:
         return int(revision)
 
     def tell_sender(self, response: message_pb2.SendMessageResponse) -> int:
-        """Fills in what a sender may know, who must not find out whether they are blocked. Returns the
-        revision at which the message was accepted."""
+        """Fills in the sender's view, which must not reveal a block. Returns the message's revision."""
         is_duplicate, _, revision, accept_ms, _ = _HEAD.unpack_from(self.packed)
         response.header.revision = revision
         time = response.accept_time
@@ -65,7 +64,7 @@ class SendResult:
         return int(revision)
 
     def tell_service(self, response: message_pb2.SendMessageResponse, user_id: str = "") -> int:
-        """Fills in everything, of a message to this user if it was to one. Returns as `tell_sender` does."""
+        """Fills in all fields and returns the revision. `user_id` is the recipient of a direct message."""
         packed, at = self.packed, _HEAD.size
         _, response.outcome, _, _, response.queued_devices = _HEAD.unpack_from(packed)
         while at < len(packed):
@@ -79,5 +78,5 @@ class SendResult:
 
 
 def accepted(outcome: int, revision: int, accept_ms: int, queued_devices: int) -> SendResult:
-    """Returns the result of a new message, as yet without devices."""
+    """Returns the result of a new message, without devices."""
     return SendResult(_HEAD.pack(False, outcome, revision, accept_ms, queued_devices))

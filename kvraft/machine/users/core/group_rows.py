@@ -1,7 +1,6 @@
-"""Groups as rows: a `Group`, and behind it a `GroupMember` for each member, with role and revision.
+"""The rows of a group: a `Group`, followed by a `GroupMember` with role and join revision for each member.
 
-A membership is in two places: the second one lies under the user, finds the group and has the same revision.
-A group always has an owner, and none without members exists.
+Each membership is also stored under the user, with the same revision. Every group has at least one owner.
 """
 
 from __future__ import annotations
@@ -13,16 +12,16 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2
 
 FIELDS = ("title", "data")
-"""What an update without a mask sets."""
+"""The fields that an update without a mask sets."""
 OPTIONS = ("membership_events", "history_retention")
-"""What an update sets only if its mask names it."""
+"""The fields that an update sets only if its mask names them."""
 
 MEMBER, ADMIN, OWNER = (
     group_pb2.GROUP_ROLE_MEMBER,
     group_pb2.GROUP_ROLE_ADMIN,
     group_pb2.GROUP_ROLE_OWNER,
 )
-"""Each may do what those before it may."""
+"""Each role includes the permissions of the previous ones."""
 
 
 def find(state: StateReader, group_id: str) -> group_pb2.Group | None:
@@ -38,13 +37,13 @@ def member(state: StateReader, group_id: str, user_id: str) -> group_pb2.GroupMe
 
 
 def members(state: StateReader, group_id: str, after: str = "") -> Iterator[group_pb2.GroupMember]:
-    """Yields the members of a group by id, from the first id after `after` on."""
+    """Yields the members of a group in ID order, starting after `after`."""
     for _, row in state.scan(*keys.member_range(group_id, after)):
         yield group_pb2.GroupMember.FromString(row)
 
 
 def member_ids(state: StateReader, group_id: str) -> list[str]:
-    """Returns the ids of all members of a group, in order; none: there is no such group."""
+    """Returns the IDs of a group's members in order; empty if the group does not exist."""
     start, end = keys.member_range(group_id)
     return [keys.last_part(row_key, start) for row_key, _ in state.scan(start, end)]
 
@@ -55,7 +54,7 @@ def has_owner(state: StateReader, group_id: str, without: Set[str] = frozenset()
 
 
 def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[str]:
-    """Yields the ids of the groups of a user, in order, from the first id after `after` on."""
+    """Yields the IDs of a user's groups in order, starting after `after`."""
     start, end = prefix, _ = keys.of_user_range(user_id, b"g")
     if after:
         start = keys.user_group_key(user_id, after) + b"\x00"

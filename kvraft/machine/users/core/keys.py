@@ -1,51 +1,51 @@
-"""Where each row of user data lies. S is the slot of its owner, 16 bits of a hash; numbers are big-endian.
+"""The key layout of user data. S is the owner's slot, 16 bits of a hash; numbers are big-endian.
 
     04 <S> 01 <user> 00                         a user, with their devices
-    04 <S> 01 <user> 00 b <other>               whom they have blocked
+    04 <S> 01 <user> 00 b <other>               their blocked users
     04 <S> 01 <user> 00 c <contact>             their contacts
     04 <S> 01 <user> 00 d <revision> <contact>  their contacts by the revision that changed or deleted them
     04 <S> 01 <user> 00 d <0> <contact>         the revision of a deletion
-    04 <S> 01 <user> 00 g <group>               the groups they are in, with the revision at which they joined
-    04 <S> 01 <user> 00 p <device> 00           the prekeys of a device; behind it
-                                    a <algorithm>           how many there are of an algorithm
+    04 <S> 01 <user> 00 g <group>               their groups, each with the join revision
+    04 <S> 01 <user> 00 p <device> 00           the prekeys of a device, followed by
+                                    a <algorithm>           the counts of an algorithm
                                     k <algorithm> 00 <id>   its one-time prekeys
-                                    t <hour> <digest 8>     who has taken some within this hour
-    04 <S> 01 <user> 00 q <device> 00           a queue; behind it
+                                    t <hour> <digest 8>     how often a user took prekeys in this hour
+    04 <S> 01 <user> 00 q <device> 00           a queue, followed by
                                     e <seq>                 its messages
                                     k <collapse key>        the message that has this key
                                     l <seq>                 its dead letters
-                                    t <expiry> <seq>        its messages that do not live the default time
+                                    t <expiry> <seq>        its messages with a custom TTL
                                     v <due> <revision>      its scheduled messages
     04 <S> 01 <user> 00 s <device>              their sessions
     04 <S> 02 <group> 00                        a group
     04 <S> 02 <group> 00 m <user>               its members
     04 <S> 03 <user> 00 <body id>               a body that queues of this user share
-    04 <S> 03 <user> 00 <body id> r             how many do
+    04 <S> 03 <user> 00 <body id> r             its reference count
     04 <S> 04 <lease> <user> 00 <device>        the sessions of a lease
-    05 <generation 4> <S> <digest 16>           what was sent to a user or group: the memory for duplicates
-    06 <S> <due> <user> 00 <device>             queues by the time when something in them is due
+    05 <generation 4> <S> <digest 16>           deduplication records of sends to a user or group
+    06 <S> <due> <user> 00 <device>             queues by deadline
     07 <revision>                               audit entries
     08 <body id>                                a body that queues of several users share
-    08 <body id> r                              how many do
-    0a <due> <S>                                slots by the time when the first of their queues is due
+    08 <body id> r                              its reference count
+    0a <due> <S>                                slots by their earliest deadline
     0b <lease> <S>                              the slots in which a lease has sessions
-    0c 00                                       whether rights count
-    0c 01 <role>                                what it grants
-    0c 02 <principal>                           who has which roles
+    0c 00                                       whether auth is enabled
+    0c 01 <role>                                its grants
+    0c 02 <principal>                           its roles
     0c 03 <sha256>                              the token with this digest
-    0c 04 <principal>                           the revision at which it changed what they may do
-    0c 05 <issuer>                              who signs tokens for end users
+    0c 04 <principal>                           the revision at which its permissions last changed
+    0c 05 <issuer>                              a JWT issuer for end users
     0c 06 <digest 16>                           a user's revocation record
     0c 07 <time> <digest 16>                    revocation records by write time
     0c 08                                       the time of the last restore
 
-    02 04 <lease> <user> 00 <device>            what happens to sessions, by lease: in the history alone
+    02 04 <lease> <user> 00 <device>            session changes by lease; only in the watch history
 
 `history_rows`, `push_feed` and `timers` define further tags of a user, the kind 07 and the spaces 0d and 0e.
-Ids are UTF-8 without control characters, so a zero byte ends them and their order is that of the rows.
+IDs are UTF-8 without control characters, so a zero byte terminates them and rows sort in ID order.
 
-Everything that belongs to the owners of a slot lies in ranges of that slot, so that it can move to another
-cell (`kvraft.machine.cells`). The spaces 07, 08 and 0a to 0f belong to no slot.
+All rows of a slot's owners are in that slot's key ranges, so that they can move to another cell
+(`kvraft.machine.cells`). The spaces 07, 08 and 0a to 0f belong to no slot.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ _AUTH = b"\x0c\x00"
 _ROLE = b"\x0c\x01"
 _PRINCIPAL = b"\x0c\x02"
 _TOKEN = b"\x0c\x03"
-_RIGHTS_CHANGE = b"\x0c\x04"
+_PERMISSION_CHANGE = b"\x0c\x04"
 _ISSUER = b"\x0c\x05"
 _LEASE_HISTORY = b"\x02\x04"
 _END = b"\x00"
@@ -82,16 +82,16 @@ _GENERATION = struct.Struct(">I")
 _U64_SLOT = struct.Struct(">QH")
 _SLOT = struct.Struct(">H")
 _SENT_HASH = blake2b(digest_size=16)
-"""Of nothing yet: a copy is made faster than a new one."""
+"""An empty hash state; copying it is faster than creating one."""
 _SLOT_BYTES = 3
-"""Of a key: its space and its slot."""
+"""The length of a key's space and slot."""
 
 NO_ROW = b""
-"""What is in a row that only says, by being there, when something is due."""
+"""The value of an index row, which has all its information in the key."""
 
 
 class RowKind(IntEnum):
-    """What the rows of a slot belong to."""
+    """The kinds of owner within a slot."""
 
     USER = _USER[0]
     GROUP = _GROUP[0]
@@ -108,7 +108,7 @@ OWNED = (_OWNED, _SENT)
 
 
 def _slot(name: bytes) -> bytes:
-    """Returns the slot of a user or group, as it stands in keys."""
+    """Returns the encoded slot of a user or group."""
     return _SLOT.pack(zlib.crc32(name) % SLOTS)
 
 
@@ -118,7 +118,7 @@ def slot_of_row(row_key: bytes) -> int:
 
 
 def next_slot(row_key: bytes) -> bytes:
-    """Returns where the rows of the slot after that of a row begin."""
+    """Returns the start of the slot after this row's."""
     return prefix_end(row_key[:_SLOT_BYTES])
 
 
@@ -127,34 +127,34 @@ def _owned(kind: bytes, owner: str) -> bytes:
     return _OWNED + _slot(name) + kind + name + _END
 
 
-@lru_cache(maxsize=8192)  # of who is written to now: each message looks at several rows of one user
+@lru_cache(maxsize=8192)  # each message accesses several rows of one user
 def user_key(user_id: str) -> bytes:
-    """Returns the row of a user; the prefix of everything that is the user's."""
+    """Returns the key of a user's row, which is the prefix of all the user's rows."""
     return _owned(_USER, user_id)
 
 
 def owner_of_row(row_key: bytes) -> str:
-    """Returns whose a row of a user or group is."""
+    """Returns the ID of the user or group that owns a row."""
     return row_key[4 : row_key.index(_END, 4)].decode()
 
 
 def next_user(after: str) -> bytes:
-    """Returns where the rows of the next user begin at the earliest."""
+    """Returns the first key after a user's rows."""
     return prefix_end(user_key(after))
 
 
 def kind_of_row(row_key: bytes) -> RowKind:
-    """Returns what a row of `OWNED` belongs to."""
+    """Returns the kind of a row in `OWNED`."""
     return RowKind(row_key[3])
 
 
 def owner_prefix(row_key: bytes) -> bytes:
-    """Returns what the keys of all rows of the same user, or group, begin with."""
+    """Returns the key prefix of the user or group that owns a row."""
     return row_key[: row_key.index(_END, 4) + 1]
 
 
 def user_range(user_id: str) -> tuple[bytes, bytes]:
-    """Returns everything of a user."""
+    """Returns the range of all rows of a user."""
     prefix = user_key(user_id)
     return prefix, prefix_end(prefix)
 
@@ -172,13 +172,12 @@ def contact_change_key(user_id: str, revision: int, contact_id: str) -> bytes:
 
 
 def contact_deletion_key(user_id: str, contact_id: str) -> bytes:
-    """Returns the row with the revision at which a contact was deleted. It lies before all changes: there is
-    no revision 0 that changes something."""
+    """Returns the key of a contact's deletion revision. It sorts before all changes, which start at 1."""
     return contact_change_key(user_id, 0, contact_id)
 
 
 def revision_and_contact_of_row(row_key: bytes) -> tuple[int, str]:
-    """Returns revision and id in the row of a contact by the revision that changed it."""
+    """Returns the revision and contact ID in a `contact_change_key`."""
     number = row_key.index(_END, 4) + 2
     return int(_U64.unpack_from(row_key, number)[0]), row_key[number + _U64.size :].decode()
 
@@ -192,28 +191,28 @@ def session_key(user_id: str, device_id: str) -> bytes:
 
 
 def of_user_range(user_id: str, tag: bytes) -> tuple[bytes, bytes]:
-    """Returns the rows of a user with this tag."""
+    """Returns the range of a user's rows with this tag."""
     prefix = user_key(user_id) + tag
     return prefix, prefix_end(prefix)
 
 
 def last_part(row_key: bytes, prefix: bytes) -> str:
-    """Returns the id at the end of a row whose key begins with `prefix`."""
+    """Returns the ID that follows `prefix` in a key."""
     return row_key[len(prefix) :].decode()
 
 
 def prekeys_key(user_id: str, device_id: str) -> bytes:
-    """Returns the row of a device's prekeys; the prefix of everything that belongs to them."""
+    """Returns the key of a device's `PrekeysRow`, which is the prefix of all its prekey rows."""
     return user_key(user_id) + b"p" + device_id.encode() + _END
 
 
 def prekey_set_key(prekeys: bytes, algorithm: str) -> bytes:
-    """Returns the row of an algorithm of the device whose row is `prekeys`."""
+    """Returns the key of an algorithm's `PrekeySetRow`. `prekeys` is a `prekeys_key`."""
     return prekeys + b"a" + algorithm.encode()
 
 
 def prekey_sets_range(prekeys: bytes) -> tuple[bytes, bytes]:
-    """Returns the rows of all algorithms."""
+    """Returns the range of a device's `PrekeySetRow` rows."""
     return prekeys + b"a", prekeys + b"b"
 
 
@@ -222,31 +221,30 @@ def one_time_prekey_key(prekeys: bytes, algorithm: str, key_id: int) -> bytes:
 
 
 def one_time_prekeys_range(prekeys: bytes, algorithm: str) -> tuple[bytes, bytes]:
-    """Returns the one-time prekeys of an algorithm, by their numbers."""
+    """Returns the range of an algorithm's one-time prekeys, in key ID order."""
     prefix = prekeys + b"k" + algorithm.encode() + _END
     return prefix, prefix_end(prefix)
 
 
 def prekey_taker_key(prekeys: bytes, hour: int, actor_id: str = "") -> bytes:
-    """Returns the row that counts what an actor has taken within an hour; without one, where those of the
-    hour begin. It names nobody."""
+    """Returns the key of an actor's hourly count, or without an actor the hour's start. It contains no ID."""
     actor = blake2b(actor_id.encode(), digest_size=8).digest() if actor_id else b""
     return prekeys + b"t" + _GENERATION.pack(hour) + actor
 
 
 @lru_cache(maxsize=8192)
 def queue_key(user_id: str, device_id: str) -> bytes:
-    """Returns the row of a queue; the prefix of everything that is in it."""
+    """Returns the key of a queue's row, which is the prefix of all its rows."""
     return user_key(user_id) + b"q" + device_id.encode() + _END
 
 
 def entry_key(queue: bytes, seq: int) -> bytes:
-    """Returns the row of a message of the queue whose row is `queue`."""
+    """Returns the key of a message. `queue` is a `queue_key`."""
     return queue + b"e" + _U64.pack(seq)
 
 
 def entry_range(queue: bytes, first: int, after: int | None = None) -> tuple[bytes, bytes]:
-    """Returns the messages from `first` up to and without `after` (None: to the last)."""
+    """Returns the range of messages from `first` up to, but excluding, `after` (None: to the end)."""
     return entry_key(queue, first), queue + b"f" if after is None else entry_key(queue, after)
 
 
@@ -255,12 +253,12 @@ def dead_letter_key(queue: bytes, seq: int) -> bytes:
 
 
 def dead_letter_range(queue: bytes, first: int = 0) -> tuple[bytes, bytes]:
-    """Returns the dead letters from `first` on."""
+    """Returns the range of dead letters from `first` on."""
     return dead_letter_key(queue, first), queue + b"m"
 
 
 def seq_of_row(row_key: bytes) -> int:
-    """Returns the number at the end of the row of a message or dead letter."""
+    """Returns the sequence number at the end of the key of a message or dead letter."""
     return int(_U64.unpack_from(row_key, len(row_key) - 8)[0])
 
 
@@ -273,7 +271,7 @@ def scheduled_key(queue: bytes, due_ms: int, revision: int) -> bytes:
 
 
 def scheduled_range(queue: bytes, until_ms: int | None = None) -> tuple[bytes, bytes]:
-    """Returns the scheduled messages that are due at or before `until_ms` (None: all)."""
+    """Returns the range of scheduled messages that are due by `until_ms` (None: all)."""
     return queue + b"v", queue + (b"w" if until_ms is None else b"v" + _U64.pack(until_ms + 1))
 
 
@@ -283,24 +281,24 @@ def due_of_scheduled(row_key: bytes) -> int:
 
 
 def expiry_key(queue: bytes, expire_ms: int, seq: int) -> bytes:
-    """Returns the row that finds a message that does not live the default time."""
+    """Returns the index key of a message with a custom TTL."""
     return queue + b"t" + _DUE_AT.pack(expire_ms, seq)
 
 
 def expiry_range(queue: bytes, until_ms: int | None = None) -> tuple[bytes, bytes]:
-    """Returns the rows of messages that expire at or before `until_ms` (None: all)."""
+    """Returns the index range of messages that expire by `until_ms` (None: all)."""
     return queue + b"t", queue + (b"u" if until_ms is None else b"t" + _U64.pack(until_ms + 1))
 
 
 def expiry_of_row(row_key: bytes) -> tuple[int, int]:
-    """Returns when which message expires: time, seq."""
+    """Returns the time and sequence number in an `expiry_key`."""
     expire_ms, seq = _DUE_AT.unpack_from(row_key, len(row_key) - _DUE_AT.size)
     return expire_ms, seq
 
 
 @lru_cache(maxsize=1024)
 def group_key(group_id: str) -> bytes:
-    """Returns the row of a group; the prefix of its members."""
+    """Returns the key of a group's row, which is the prefix of its members' rows."""
     return _owned(_GROUP, group_id)
 
 
@@ -309,30 +307,30 @@ def member_key(group_id: str, user_id: str) -> bytes:
 
 
 def member_range(group_id: str, after: str = "") -> tuple[bytes, bytes]:
-    """Returns the members of a group whose ids are greater than `after`."""
+    """Returns the range of a group's members whose IDs are greater than `after`."""
     prefix = group_key(group_id)
     return prefix + b"m" + after.encode() + (_END if after else b""), prefix + b"n"
 
 
 def body_key(owner: str, body_id: int) -> bytes:
-    """Returns the row of a body that queues of the user `owner` share; of several users, if it is empty."""
+    """Returns the key of a body shared by the queues of `owner`, or of several users if `owner` is empty."""
     return (_owned(_BODY, owner) if owner else _SHARED_BODY) + _U64.pack(body_id)
 
 
 def body_references_key(body: bytes) -> bytes:
-    """Returns the row that counts who shares the body whose row is `body`."""
+    """Returns the key of a body's reference count. `body` is a `body_key`."""
     return body + b"r"
 
 
 def body_of_row(row_key: bytes) -> tuple[bytes, bool]:
-    """Returns the row of a body, and whether `row_key` is the one that counts who shares it."""
+    """Returns the key of a body, and whether `row_key` is that of its reference count."""
     start = 1 if row_key[:1] == _SHARED_BODY else row_key.index(_END, 4) + 1
     end = start + _U64.size
     return row_key[:end], len(row_key) > end
 
 
 def owner_and_id_of_body(body: bytes) -> tuple[str, int]:
-    """Returns the owner of the body whose row is `body`, empty if several users share it, and its id."""
+    """Returns the owner and ID in a `body_key`."""
     (body_id,) = _U64.unpack_from(body, len(body) - _U64.size)
     return "" if body[:1] == _SHARED_BODY else owner_of_row(body), body_id
 
@@ -344,9 +342,8 @@ SHARED_BODIES = (_SHARED_BODY, prefix_end(_SHARED_BODY))
 def sent_keys(
     generation: int, kind: RowKind, destination: str, sender_id: str, message_id: str
 ) -> tuple[bytes, bytes]:
-    """Returns the rows of a message that was sent to a user or group, in this generation and in the one
-    before (in the first one, the same). The keys hold a digest, so that no id outlives its user in here, and
-    rows are short."""
+    """Returns the keys of a message's deduplication record in this generation and the previous one (equal in
+    generation 0). They contain a digest, so they are short and no ID outlives its user."""
     name, ids, hashed = destination.encode(), f"{sender_id}\0{message_id}".encode(), _SENT_HASH.copy()
     hashed.update(b"".join((_GROUP if kind == _GROUP[0] else _USER, name, _END, ids)))
     suffix = _slot(name) + hashed.digest()
@@ -359,69 +356,69 @@ def _sent_prefix(generation: int) -> bytes:
 
 
 def sent_before(generation: int) -> tuple[bytes, bytes]:
-    """Returns the memory of all generations before this one."""
+    """Returns the range of the deduplication records of all earlier generations."""
     return _SENT, _sent_prefix(generation)
 
 
 def due_key(due_ms: int, user_id: str, device_id: str) -> bytes:
-    """Returns the row of a queue in the index of what is due in its slot."""
+    """Returns the key of a queue in its slot's deadline index."""
     name = user_id.encode()
     return _DUE + _slot(name) + _U64.pack(due_ms) + name + _END + device_id.encode()
 
 
 def due_range(slot: int, until_ms: int | None = None) -> tuple[bytes, bytes]:
-    """Returns the rows of a slot's queues in which something is due at or before `until_ms` (None: all)."""
+    """Returns the index range of a slot's queues that are due by `until_ms` (None: all)."""
     prefix = _DUE + _SLOT.pack(slot)
     return prefix, prefix_end(prefix) if until_ms is None else prefix + _U64.pack(until_ms + 1)
 
 
 def queue_of_due_row(row_key: bytes) -> tuple[int, str, str]:
-    """Returns when something is due, and in whose queue: user and device."""
+    """Returns the deadline, user ID and device ID in a `due_key`."""
     (due_ms,) = _U64.unpack_from(row_key, _SLOT_BYTES)
     user_id, _, device_id = row_key[_SLOT_BYTES + _U64.size :].partition(_END)
     return due_ms, user_id.decode(), device_id.decode()
 
 
 def due_slot_key(due_ms: int, slot: int) -> bytes:
-    """Returns the row that finds a slot by the time when the first of its queues is due."""
+    """Returns the key of a slot in the index of slots by earliest deadline."""
     return _DUE_SLOT + _U64.pack(due_ms) + _SLOT.pack(slot)
 
 
 def due_slot_range(until_ms: int) -> tuple[bytes, bytes]:
-    """Returns the rows of the slots in which something is due at or before `until_ms`."""
+    """Returns the index range of the slots that are due by `until_ms`."""
     return _DUE_SLOT, _DUE_SLOT + _U64.pack(until_ms + 1)
 
 
 def slot_of_due_row(row_key: bytes) -> tuple[int, int]:
-    """Returns when something is due in a slot, and the slot."""
+    """Returns the deadline and slot in a `due_slot_key`."""
     due_ms, slot = _U64_SLOT.unpack_from(row_key, 1)
     return due_ms, slot
 
 
 DUE = (_DUE, prefix_end(_DUE))
-"""The indexes of what is due, of all slots."""
+"""The deadline indexes of all slots."""
 
 DUE_SLOTS = (_DUE_SLOT, prefix_end(_DUE_SLOT))
-"""The slots in which something is due."""
+"""The index of slots by deadline."""
 
 SENT = (_SENT, prefix_end(_SENT))
-"""The memory for duplicates."""
+"""The deduplication records."""
 
 
 def lease_session_key(lease_id: int, user_id: str, device_id: str) -> bytes:
-    """Returns the row of a session among those of its lease."""
+    """Returns the key of a session in the index of sessions by lease."""
     name = user_id.encode()
     return _lease_sessions(_slot(name), lease_id) + name + _END + device_id.encode()
 
 
 def lease_session_range(slot: int, lease_id: int) -> tuple[bytes, bytes]:
-    """Returns the rows of the sessions that a lease has in a slot."""
+    """Returns the index range of a lease's sessions in a slot."""
     prefix = _lease_sessions(_SLOT.pack(slot), lease_id)
     return prefix, prefix_end(prefix)
 
 
 def session_of_lease_row(row_key: bytes) -> tuple[int, str, str]:
-    """Returns the lease of a session, and whose it is: user and device."""
+    """Returns the lease ID, user ID and device ID in a `lease_session_key`."""
     (lease_id,) = _U64.unpack_from(row_key, _SLOT_BYTES + 1)
     user_id, _, device_id = row_key[_SLOT_BYTES + 1 + _U64.size :].partition(_END)
     return lease_id, user_id.decode(), device_id.decode()
@@ -432,17 +429,17 @@ def _lease_sessions(slot: bytes, lease_id: int) -> bytes:
 
 
 def lease_slot_key(lease_id: int, slot: int) -> bytes:
-    """Returns the row that says that a lease has sessions in a slot."""
+    """Returns the key that records that a lease has sessions in a slot."""
     return _LEASE_SLOT + _U64.pack(lease_id) + _SLOT.pack(slot)
 
 
 def lease_slot_range(lease_id: int, first: int = 0) -> tuple[bytes, bytes]:
-    """Returns the rows of the slots, from `first` on, in which a lease has sessions."""
+    """Returns the index range of the slots, from `first` on, in which a lease has sessions."""
     return lease_slot_key(lease_id, first), prefix_end(_LEASE_SLOT + _U64.pack(lease_id))
 
 
 def slot_of_lease_row(row_key: bytes) -> tuple[int, int]:
-    """Returns a lease, and a slot in which it has sessions."""
+    """Returns the lease ID and slot in a `lease_slot_key`."""
     lease_id, slot = _U64_SLOT.unpack_from(row_key, 1)
     return lease_id, slot
 
@@ -452,12 +449,12 @@ LEASE_SLOTS = (_LEASE_SLOT, prefix_end(_LEASE_SLOT))
 
 
 def lease_history_key(lease_id: int, user_id: str, device_id: str) -> bytes:
-    """Returns the key under which the history has what happens to a session of a lease. No row has it."""
+    """Returns the watch history key of a session under its lease. No row has this key."""
     return _LEASE_HISTORY + _U64.pack(lease_id) + user_id.encode() + _END + device_id.encode()
 
 
 def lease_history_range(lease_id: int) -> tuple[bytes, bytes]:
-    """Returns the keys under which the history has what happens to the sessions of a lease."""
+    """Returns the watch history range of a lease's sessions."""
     prefix = _LEASE_HISTORY + _U64.pack(lease_id)
     return prefix, prefix_end(prefix)
 
@@ -471,7 +468,7 @@ AUDIT = (_AUDIT, prefix_end(_AUDIT))
 
 
 AUTH = _AUTH
-"""The row that says whether rights count."""
+"""The key of the row that records whether auth is enabled."""
 ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))
 TOKENS = (_TOKEN, prefix_end(_TOKEN))
@@ -488,7 +485,7 @@ def principal_key(name: str) -> bytes:
 
 
 def rights_change_key(principal: str) -> bytes:
-    return _RIGHTS_CHANGE + principal.encode()
+    return _PERMISSION_CHANGE + principal.encode()
 
 
 def issuer_key(name: str) -> bytes:
@@ -496,5 +493,5 @@ def issuer_key(name: str) -> bytes:
 
 
 def token_key(digest: bytes) -> bytes:
-    """Returns the row of the token with this digest; of a part of it, where such tokens begin."""
+    """Returns the key of the token with this digest. A partial digest gives a key prefix."""
     return _TOKEN + digest

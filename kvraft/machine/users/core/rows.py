@@ -1,4 +1,4 @@
-"""The row of a user, which everything else about the user begins with."""
+"""A user's row, which lists the user's devices and precedes all the user's other rows."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Device = tuple[str, str]
 
 
 def find_user(state: StateReader, user_id: str) -> tuple[row_pb2.UserRow, bytes] | None:
-    """Returns a user, decoded and as it is written; None: there is no such user."""
+    """Returns a user's row, decoded and encoded, or None if the user does not exist."""
     row = state.get(keys.user_key(user_id))
     return None if row is None else (row_pb2.UserRow.FromString(row), row)
 
@@ -30,14 +30,14 @@ def find_device(user: row_pb2.UserRow, device_id: str) -> session_pb2.Device | N
 
 
 def has_device(state: StateReader, user_id: str, device_id: str) -> bool:
-    """Returns whether there is such a user with such a device."""
+    """Returns whether the user exists and has this device."""
     found = find_user(state, user_id)
     return found is not None and find_device(found[0], device_id) is not None
 
 
 def users_after(state: StateReader, user_id: str, first_slot: bytes = b"") -> Iterator[str]:
-    """Yields the users after this one (empty: all), slot by slot; within one, by id. Good across changes of
-    the state."""
+    """Yields the users after this one (empty: all), by slot and then by ID. The state may change
+    meanwhile."""
     start, end = keys.OWNED
     start = keys.next_user(user_id) if user_id else start + first_slot
     while (row := next(state.scan(start, end), None)) is not None:
@@ -47,7 +47,7 @@ def users_after(state: StateReader, user_id: str, first_slot: bytes = b"") -> It
             yield user_id
             start = keys.next_user(user_id)
         else:
-            start = keys.next_slot(row_key)  # users come first, so in this one there is none left
+            start = keys.next_slot(row_key)  # users sort first, so this slot has no more
 
 
 def put_user(space: UserSpace, user_id: str, user: row_pb2.UserRow, previous: bytes | None) -> None:

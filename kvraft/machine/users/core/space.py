@@ -1,4 +1,4 @@
-"""User data under one command: what it reads, writes and touches."""
+"""What one command reads and writes in user data, and what it costs."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from kvraft.machine.space import KvSpace
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
 ROW_WORK = 3
-"""What writing a row of user data costs."""
+"""The cost of writing a row of user data."""
 
 
 class SessionEnd(IntEnum):
-    """Why a session ended. The values are a format of the history."""
+    """Why a session ended. The values are stored in the watch history."""
 
     CLOSED = 1
     REVOKED = 2
     EXPIRED = 3
     REMOVED = 4
-    """With its device."""
+    """Its device was removed."""
 
 
 class Touched:
-    """What an entry did that a node tells to those who wait for it."""
+    """The changes of a log entry about which the node notifies its waiters."""
 
     __slots__ = ("cells", "erased", "lost_shards", "queues", "sessions", "visibility")
 
@@ -34,7 +34,7 @@ class Touched:
         self.visibility: dict[str, None] = {}
         """Users whose presence may have become visible or hidden to someone."""
         self.erased = 0
-        """The revision that erased a user, the last one; 0: none did."""
+        """The revision of the last erasure of a user, or 0."""
         self.cells = False
         """Whether the tasks of a cell may have new work (`kvraft.node.cells`)."""
         self.lost_shards = False
@@ -42,9 +42,8 @@ class Touched:
 
 
 class UserSpace:
-    """The rows of user data while one command is applied, which gets `revision` if it changes something.
-
-    Commands look before they write (`kvraft.machine.users`): there is nothing to take back."""
+    """The user data while one command is applied. The command gets `revision` if it changes something. There
+    is no rollback: commands check their preconditions before they write."""
 
     __slots__ = (
         "_bodies",
@@ -65,7 +64,7 @@ class UserSpace:
         self, space: KvSpace, clock_ms: int, touched: Touched, level: int, migrated: bytes | None = None
     ) -> None:
         self.space = space
-        """Where what can be watched is recorded."""
+        """Records the changes that can be watched."""
         self.state: StateTransaction = space.state
         self.revision = space.revision
         self.clock_ms = clock_ms
@@ -79,7 +78,7 @@ class UserSpace:
         self.foreign: StateReader = self.state
         """Where the rows of other owners are read (`cells.foreign`)."""
         self.looked_at = 0
-        """Rows that a command looked at besides those it wrote, where they may be many."""
+        """Rows that the command read but did not write. Counted only where they may be many."""
         self._written = 0
         self._bodies = 0
 
@@ -90,7 +89,7 @@ class UserSpace:
 
     @property
     def work(self) -> int:
-        """What it has cost so far: a row of user data is mostly decoded before it is written."""
+        """The cost so far. A written row counts more, because it is usually decoded first."""
         return self.looked_at + ROW_WORK * self._written
 
     def advance_to(self, revision: int) -> None:
@@ -98,8 +97,7 @@ class UserSpace:
         self.revision = self.space.revision = max(self.revision, revision)
 
     def new_body_id(self) -> int:
-        """Returns an id for a body that this command adds: its revision, and the body's number among those of
-        the command."""
+        """Returns an ID for a new body: the revision, and the body's ordinal within the command."""
         self._bodies += 1
         return self.revision << 16 | self._bodies
 
@@ -107,11 +105,11 @@ class UserSpace:
         return self.state.get(row_key)
 
     def put(self, row_key: bytes, row: bytes, previous: bytes | None) -> None:
-        """Writes a row that holds `previous` (None: there is none)."""
+        """Writes a row whose current value is `previous` (None if it is new)."""
         self.state.put(row_key, row, previous)
         self._written += 1
 
     def delete(self, row_key: bytes, previous: bytes) -> None:
-        """Deletes a row, which holds `previous`."""
+        """Deletes a row whose current value is `previous`."""
         self.state.delete(row_key, previous)
         self._written += 1
