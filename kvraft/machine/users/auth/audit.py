@@ -1,9 +1,8 @@
-"""Audit entries: what was done with users as a whole, of whom only a digest is kept, with rights, and with
-the cluster.
+"""The audit log: exports and erasures of users (recorded by digest), auth changes and cluster operations.
 
-A row is the entry's number, 8 bytes big-endian, and the entry. The numbers are contiguous, so the first and
-the last one tell how many there are. Each entry has the hash of the one before: none can be changed, or left
-out, without all that come after it.
+A row is the entry's number, 8 bytes big-endian, followed by the entry. Numbers are contiguous, so the first
+and last give the count. Each entry contains the hash of the previous one, so changing or removing an entry
+invalidates all later ones.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, user_data_pb2
 
 ENTRIES_MAX = 100_000
-"""Beyond it the oldest one goes."""
+"""Beyond this, the oldest entry is deleted."""
 
 _NUMBER = struct.Struct(">Q")
 
@@ -32,7 +31,7 @@ def record(
     subject: str = "",
     note: str = "",
 ) -> None:
-    """Adds the entry of this revision: about a user, or about what principals may do."""
+    """Appends the entry of this revision, about a user or another subject."""
     entry = admin_pb2.AuditEntry(
         revision=space.revision,
         action=action,
@@ -61,7 +60,7 @@ def record(
 def record_operation(
     space: UserSpace, command: user_data_pb2.RecordOperationCommand
 ) -> user_data_pb2.RecordOperationResponse:
-    """Remembers that somebody operates the cluster, or reads all of its data."""
+    """Records a cluster operation, or a read of all data."""
     record(space, admin_pb2.AuditEntry.ACTION_OPERATE, subject=command.subject)
     return user_data_pb2.RecordOperationResponse()
 

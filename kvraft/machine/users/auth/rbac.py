@@ -1,9 +1,8 @@
-"""Who may do what, as rows: roles, principals, and the digests of their tokens.
+"""RBAC: the rows of roles, principals, token digests and JWT issuers.
 
-Each change also writes the row that says whether rights count, with its revision: who keeps something of all
-this looks at one row to know whether it still holds (`kvraft.rpc.authority`).
-
-Where rights count, somebody can change them: a change after which nobody could is refused.
+Every change also writes its revision to the `keys.AUTH` row, so a cache needs to read only that row to know
+whether it is current (`kvraft.rpc.authority`). While auth is enabled, a change that would leave no
+administrator is refused.
 """
 
 from __future__ import annotations
@@ -66,10 +65,10 @@ BUILT_IN: Mapping[str, auth_pb2.AuthRole] = {
         _role("viewer", _on(_READ, operation_pb2.RESOURCE_CLUSTER)),
     )
 }
-"""The roles that are there by themselves. Commands depend on them: a new one belongs to a feature level."""
+"""The built-in roles. Commands depend on them, so a new one needs a feature level."""
 
 
-# --- reading --------------------------------------------------------------------------------------
+# --- reads ----------------------------------------------------------------------------------------
 
 
 def find_principal(state: StateReader, name: str) -> auth_pb2.Principal | None:
@@ -79,13 +78,13 @@ def find_principal(state: StateReader, name: str) -> auth_pb2.Principal | None:
 
 
 def find_token(state: StateReader, token: str) -> auth_pb2.Token | None:
-    """Returns what is known of a token as it was shown."""
+    """Returns the stored record of a bearer token."""
     row = state.get(keys.token_key(sha256(token.encode()).digest()))
     return None if row is None else auth_pb2.Token.FromString(row)
 
 
 def grants_of(state: StateReader, roles: Iterable[str]) -> Iterator[auth_pb2.Grant]:
-    """Yields all that these roles grant; one that was deleted grants nothing."""
+    """Yields the grants of these roles. A deleted role has none."""
     for name in roles:
         role = BUILT_IN.get(name)
         if role is None and (row := state.get(keys.role_key(name))) is not None:
@@ -95,7 +94,7 @@ def grants_of(state: StateReader, roles: Iterable[str]) -> Iterator[auth_pb2.Gra
 
 
 def rows(state: StateReader, of: tuple[bytes, bytes], message: type[RowT]) -> Iterator[RowT]:
-    """Yields what lies in `keys.ROLES`, `PRINCIPALS` or `TOKENS`."""
+    """Yields the decoded rows of `keys.ROLES`, `PRINCIPALS` or `TOKENS`."""
     for _, row in state.scan(*of):
         yield message.FromString(row)
 
@@ -111,23 +110,23 @@ def rights_changed(state: StateReader, caller: Caller) -> bool:
     return row is not None and _REVISION.unpack(row)[0] > caller.rights_revision
 
 
-# --- changing -------------------------------------------------------------------------------------
+# --- commands -------------------------------------------------------------------------------------
 
 
 @command("enable_auth")
 def enable(space: UserSpace, _: auth_pb2.EnableAuthRequest) -> auth_pb2.EnableAuthResponse | Failed:
-    """Lets rights count, if somebody is left who can change them."""
-    if not _is_administered(space, space.state):
+    """Enables auth, unless no principal could administer it."""
+    if not _has_administrator(space, space.state):
         return Failed(Reason.NO_ADMIN)
     _fence(space, NOBODY.name)
-    _changed(space, _Action.ACTION_ENABLE_AUTH, enabled=True)
+    _record_change(space, _Action.ACTION_ENABLE_AUTH, enabled=True)
     return auth_pb2.EnableAuthResponse()
 
 
 @command("disable_auth")
 def disable(space: UserSpace, _: auth_pb2.DisableAuthRequest) -> auth_pb2.DisableAuthResponse:
-    """Lets nobody be asked for rights any more."""
-    _changed(space, _Action.ACTION_DISABLE_AUTH, enabled=False)
+    """Disables auth."""
+    _record_change(space, _Action.ACTION_DISABLE_AUTH, enabled=False)
     return auth_pb2.DisableAuthResponse()
 
 
@@ -135,15 +134,15 @@ def disable(space: UserSpace, _: auth_pb2.DisableAuthRequest) -> auth_pb2.Disabl
 def update_role(
     space: UserSpace, request: auth_pb2.UpdateRoleRequest
 ) -> auth_pb2.UpdateRoleResponse | Failed:
-    """Writes a role as it is to be."""
+    """Creates or replaces a role."""
     if request.role.name in BUILT_IN:
         return Failed(Reason.INVALID_ARGUMENT, name=request.role.name)
     if _locks_out(space, keys.role_key(request.role.name), request.role):
         return Failed(Reason.NO_ADMIN)
     if not _put(space, keys.role_key(request.role.name), request.role, keys.ROLES, ROLES_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, ROLES_MAX)
-    _withdraw(space, _who_has(space, request.role.name))
-    _changed(space, _Action.ACTION_UPDATE_ROLE, request.role.name)
+    _invalidate(space, _principals_with(space, request.role.name))
+    _record_change(space, _Action.ACTION_UPDATE_ROLE, request.role.name)
     return auth_pb2.UpdateRoleResponse()
 
 
@@ -151,13 +150,13 @@ def update_role(
 def delete_role(
     space: UserSpace, request: auth_pb2.DeleteRoleRequest
 ) -> auth_pb2.DeleteRoleResponse | Failed:
-    """Deletes a role; who has it keeps its name, which grants nothing."""
+    """Deletes a role. Its principals keep the name, which then grants nothing."""
     if _locks_out(space, keys.role_key(request.role), None):
         return Failed(Reason.NO_ADMIN)
     if not _delete(space, keys.role_key(request.role)):
         return Failed(Reason.ROLE_NOT_FOUND, name=request.role)
-    _withdraw(space, _who_has(space, request.role))
-    _changed(space, _Action.ACTION_DELETE_ROLE, request.role)
+    _invalidate(space, _principals_with(space, request.role))
+    _record_change(space, _Action.ACTION_DELETE_ROLE, request.role)
     return auth_pb2.DeleteRoleResponse()
 
 
@@ -165,7 +164,7 @@ def delete_role(
 def update_principal(
     space: UserSpace, request: auth_pb2.UpdatePrincipalRequest
 ) -> auth_pb2.UpdatePrincipalResponse | Failed:
-    """Writes a principal, whose roles there are."""
+    """Creates or replaces a principal. Its roles must exist."""
     principal = request.principal
     for role in principal.roles:
         if role not in BUILT_IN and space.get(keys.role_key(role)) is None:
@@ -174,8 +173,8 @@ def update_principal(
         return Failed(Reason.NO_ADMIN)
     if not _put(space, keys.principal_key(principal.name), principal, keys.PRINCIPALS, PRINCIPALS_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, PRINCIPALS_MAX)
-    _withdraw(space, [principal.name])
-    _changed(space, _Action.ACTION_UPDATE_PRINCIPAL, principal.name)
+    _invalidate(space, [principal.name])
+    _record_change(space, _Action.ACTION_UPDATE_PRINCIPAL, principal.name)
     return auth_pb2.UpdatePrincipalResponse()
 
 
@@ -183,7 +182,7 @@ def update_principal(
 def delete_principal(
     space: UserSpace, request: auth_pb2.DeletePrincipalRequest
 ) -> auth_pb2.DeletePrincipalResponse | Failed:
-    """Deletes a principal with their tokens."""
+    """Deletes a principal and its tokens."""
     if _locks_out(space, keys.principal_key(request.principal), None, request.principal):
         return Failed(Reason.NO_ADMIN)
     if not _delete(space, keys.principal_key(request.principal)):
@@ -191,8 +190,8 @@ def delete_principal(
     for token_key, token in list(space.state.scan(*keys.TOKENS)):
         if auth_pb2.Token.FromString(token).principal == request.principal:
             space.delete(token_key, token)
-    _withdraw(space, [request.principal])
-    _changed(space, _Action.ACTION_DELETE_PRINCIPAL, request.principal)
+    _invalidate(space, [request.principal])
+    _record_change(space, _Action.ACTION_DELETE_PRINCIPAL, request.principal)
     return auth_pb2.DeletePrincipalResponse()
 
 
@@ -200,14 +199,14 @@ def delete_principal(
 def create_token(
     space: UserSpace, request: auth_pb2.CreateTokenRequest
 ) -> auth_pb2.CreateTokenResponse | Failed:
-    """Lets a token stand for a principal; the same digest once more changes nothing."""
+    """Adds a token to a principal. Repeating it with the same digest changes nothing."""
     token_id = request.sha256[:8].hex()
     if space.get(keys.principal_key(request.principal)) is None:
         return Failed(Reason.PRINCIPAL_NOT_FOUND, name=request.principal)
     if space.get(keys.token_key(request.sha256)) is None:
         if not 0 < request.expire_time.ToMilliseconds() - space.clock_ms <= TOKEN_DAYS_MAX * DAY_MS:
             return Failed(Reason.TIME_NOT_AHEAD)
-        tokens = _all(space, keys.TOKENS, auth_pb2.Token)
+        tokens = _counted_rows(space, keys.TOKENS, auth_pb2.Token)
         if sum(each.principal == request.principal for each in tokens) >= TOKENS_MAX:
             return Failed(Reason.TOO_MANY_RIGHTS, TOKENS_MAX)
         token = auth_pb2.Token(
@@ -218,7 +217,7 @@ def create_token(
         )
         token.create_time.FromMilliseconds(space.clock_ms)
         space.put(keys.token_key(request.sha256), token.SerializeToString(deterministic=True), None)
-        _changed(space, _Action.ACTION_CREATE_TOKEN, token_id)
+        _record_change(space, _Action.ACTION_CREATE_TOKEN, token_id)
     return auth_pb2.CreateTokenResponse(token_id=token_id)
 
 
@@ -226,7 +225,7 @@ def create_token(
 def delete_token(
     space: UserSpace, request: auth_pb2.DeleteTokenRequest
 ) -> auth_pb2.DeleteTokenResponse | Failed:
-    """Ends a token."""
+    """Revokes a token."""
     for row_key, row in space.state.scan(*keys.TOKENS):
         space.looked_at += 1
         token = auth_pb2.Token.FromString(row)
@@ -235,7 +234,7 @@ def delete_token(
                 return Failed(Reason.NO_ADMIN)
             space.delete(row_key, row)
             _fence(space, token.principal)
-            _changed(space, _Action.ACTION_DELETE_TOKEN, request.token_id)
+            _record_change(space, _Action.ACTION_DELETE_TOKEN, request.token_id)
             return auth_pb2.DeleteTokenResponse()
     return Failed(Reason.TOKEN_NOT_FOUND, name=request.token_id)
 
@@ -244,7 +243,7 @@ def delete_token(
 def update_issuer(
     space: UserSpace, request: auth_pb2.UpdateIssuerRequest
 ) -> auth_pb2.UpdateIssuerResponse | Failed:
-    """Writes who signs tokens for end users, and with which keys."""
+    """Creates or replaces a JWT issuer and its keys."""
     issuer, row_key = request.issuer, keys.issuer_key(request.issuer.name)
     stored = auth_pb2.Issuer.FromString(space.get(row_key) or b"")
     if request.HasField("expected") and request.expected != stored:
@@ -254,7 +253,7 @@ def update_issuer(
         issuer.MergeFrom(request.issuer)
     if not _put(space, row_key, issuer, keys.ISSUERS, ISSUERS_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, ISSUERS_MAX)
-    _changed(space, _Action.ACTION_UPDATE_ISSUER, request.issuer.name)
+    _record_change(space, _Action.ACTION_UPDATE_ISSUER, request.issuer.name)
     return auth_pb2.UpdateIssuerResponse()
 
 
@@ -262,21 +261,23 @@ def update_issuer(
 def delete_issuer(
     space: UserSpace, request: auth_pb2.DeleteIssuerRequest
 ) -> auth_pb2.DeleteIssuerResponse | Failed:
-    """Deletes an issuer: nobody is let in any more for whom it has signed."""
+    """Deletes an issuer, which invalidates its tokens."""
     if not _delete(space, keys.issuer_key(request.issuer)):
         return Failed(Reason.ISSUER_NOT_FOUND, name=request.issuer)
     _fence(space, END_USER)
-    _changed(space, _Action.ACTION_DELETE_ISSUER, request.issuer)
+    _record_change(space, _Action.ACTION_DELETE_ISSUER, request.issuer)
     return auth_pb2.DeleteIssuerResponse()
 
 
-def _who_has(space: UserSpace, role: str) -> list[str]:
+def _principals_with(space: UserSpace, role: str) -> list[str]:
     """Returns the principals with a role."""
-    return [each.name for each in _all(space, keys.PRINCIPALS, auth_pb2.Principal) if role in each.roles]
+    return [
+        each.name for each in _counted_rows(space, keys.PRINCIPALS, auth_pb2.Principal) if role in each.roles
+    ]
 
 
-def _withdraw(space: UserSpace, principals: Iterable[str]) -> None:
-    """Lets no command be applied any more that these were let in with before."""
+def _invalidate(space: UserSpace, principals: Iterable[str]) -> None:
+    """Rejects the in-flight commands that were admitted with these principals' previous permissions."""
     for name in principals:
         row_key = keys.rights_change_key(name)
         space.put(row_key, _REVISION.pack(space.revision), space.get(row_key))
@@ -285,11 +286,11 @@ def _withdraw(space: UserSpace, principals: Iterable[str]) -> None:
 def _fence(space: UserSpace, caller: str) -> None:
     """Rejects the in-flight commands of a caller whose credentials may have become invalid."""
     if space.level >= features.DURABLE_REVOCATION:
-        _withdraw(space, [caller])
+        _invalidate(space, [caller])
 
 
 def _put(space: UserSpace, row_key: bytes, message: Message, of: tuple[bytes, bytes], count_max: int) -> bool:
-    """Writes a row. False: there are too many of them."""
+    """Writes a row. Returns False if a new row would exceed `count_max`."""
     previous = space.get(row_key)
     if previous is None and sum(1 for _ in space.state.scan(*of)) >= count_max:
         return False
@@ -298,7 +299,7 @@ def _put(space: UserSpace, row_key: bytes, message: Message, of: tuple[bytes, by
 
 
 def _delete(space: UserSpace, row_key: bytes) -> bool:
-    """Deletes a row. False: there was none."""
+    """Deletes a row. Returns whether it existed."""
     row = space.get(row_key)
     if row is None:
         return False
@@ -306,14 +307,14 @@ def _delete(space: UserSpace, row_key: bytes) -> bool:
     return True
 
 
-def _changed(
+def _record_change(
     space: UserSpace,
     action: admin_pb2.AuditEntry.Action,
     subject: str = "",
     *,
     enabled: bool | None = None,
 ) -> None:
-    """Notes that what is known of rights does not hold any more, and who has changed what."""
+    """Invalidates cached permissions and writes the audit entry."""
     previous = space.get(keys.AUTH)
     if enabled is None:
         enabled = previous is not None and row_pb2.AuthRow.FromString(previous).enabled
@@ -322,16 +323,16 @@ def _changed(
     audit.record(space, action, subject=subject)
 
 
-def _all(space: UserSpace, of: tuple[bytes, bytes], message: type[RowT]) -> Iterator[RowT]:
-    """Yields the same as `rows`, as work of a command."""
+def _counted_rows(space: UserSpace, of: tuple[bytes, bytes], message: type[RowT]) -> Iterator[RowT]:
+    """Like `rows`, but counts the work."""
     for each in rows(space.state, of, message):
         space.looked_at += 1
         yield each
 
 
 @dataclass(frozen=True, slots=True)
-class _Changed:
-    """A state as it is to be: with one row written anew, or without it."""
+class _Overlay:
+    """A view of a state with one row replaced or deleted."""
 
     state: StateReader
     row_key: bytes
@@ -350,22 +351,20 @@ class _Changed:
 
 
 def _locks_out(space: UserSpace, row_key: bytes, message: Message | None, principal: str = "") -> bool:
-    """Returns whether nobody could change rights any more if a row was written so (None: deleted), where
-    somebody can now. A node may do it: that ends all tokens which makes a cluster out of a backup.
-    `principal`: whose row it is, if it is of one."""
+    """Returns whether writing this row (None: deleting it) would remove the last administrator. Nodes are
+    exempt, because a restore revokes all tokens. `principal` is the one that the row concerns, if any."""
     auth_row = space.get(keys.AUTH)
     if not space.space.caller.name or auth_row is None or not row_pb2.AuthRow.FromString(auth_row).enabled:
         return False
     if principal and not _may_administer(space.state, principal):
         return False
     row = None if message is None else message.SerializeToString(deterministic=True)
-    changed = _Changed(space.state, row_key, row)
-    return not _is_administered(space, changed) and _is_administered(space, space.state)
+    changed = _Overlay(space.state, row_key, row)
+    return not _has_administrator(space, changed) and _has_administrator(space, space.state)
 
 
-def _is_administered(space: UserSpace, state: StateReader) -> bool:
-    """Returns whether somebody can change rights, who has a token for it. `state`: that of the space, or what
-    it would be."""
+def _has_administrator(space: UserSpace, state: StateReader) -> bool:
+    """Returns whether a principal with a valid token can administer auth in `state`."""
     for token in rows(state, keys.TOKENS, auth_pb2.Token):
         space.looked_at += ROW_WORK
         if token.expire_time.ToMilliseconds() > space.clock_ms and _may_administer(state, token.principal):
@@ -374,7 +373,7 @@ def _is_administered(space: UserSpace, state: StateReader) -> bool:
 
 
 def _may_administer(state: StateReader, name: str) -> bool:
-    """Returns whether a principal may change rights."""
+    """Returns whether a principal may administer auth."""
     principal = find_principal(state, name)
     return principal is not None and any(
         grant.resource == operation_pb2.RESOURCE_AUTH and grant.access == _ADMIN
