@@ -1,12 +1,11 @@
-"""What time does to queues: messages expire, and scheduled ones are queued.
+"""Deadlines of queues: expires messages and enqueues scheduled ones.
 
-Each queue has at most one row in the index of what is due, by a time before which nothing in it is. The
-leader finds those whose time has come and proposes to look at them; what is done is decided here, by
-replicated time, in the order of the index and in steps of bounded size. A queue says by itself when it is to
-be looked at again: its scheduled messages and those with a time of their own lie in rows by their time, and
-those that live the default time expire in the order of the queue, so the first of them is enough. Sending
-therefore touches the index only for a message that is due before everything else, and acknowledging never:
-the index may name a time at which nothing happens.
+Each queue has at most one row in the deadline index, at a lower bound of its next deadline. The leader
+proposes an `expire` command when one has passed. The command decides what is due, by replicated time, in
+index order and in bounded steps. Scheduled messages and those with a custom TTL are indexed by time within
+their queue; those with the default TTL expire in queue order, so only the first matters. A send therefore
+updates the index only for a new earliest deadline, and an acknowledgement never does: a deadline may turn out
+to be stale.
 """
 
 from __future__ import annotations
@@ -25,15 +24,15 @@ from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 
 MESSAGES_AT_ONCE_MAX = 2_000
-"""Messages that expire, are queued or are looked at in one command, queues counting as one each."""
+"""Messages that one command expires, enqueues or examines. Each queue also counts as one."""
 SENT_AT_ONCE_MAX = 10_000
-"""Rows of the memory for duplicates that are deleted in one command."""
+"""Deduplication records that one command deletes."""
 _SCAN_WORK = 30
 """The cost of the range scans for one queue."""
 
 
 def exists(state: StateReader, clock_ms: int) -> bool:
-    """Returns whether there is anything to do."""
+    """Returns whether anything is due."""
     first = next(due_index.until(state, clock_ms), None)
     return (
         first is not None
@@ -50,27 +49,27 @@ def work_ahead(space: UserSpace) -> int:
 
 
 def do(space: UserSpace) -> Iterator[int]:
-    """Does what is due, up to a bounded amount of work, in steps of one queue."""
+    """Processes what is due, up to a bounded amount of work, in steps of one queue."""
     budget = MESSAGES_AT_ONCE_MAX
     for user_id, device_id in list(islice(due_index.until(space.state, space.clock_ms), budget)):
         if budget <= 0:
             break
-        budget -= 1 + _do(space, OpenQueue(space, user_id, device_id), budget)
+        budget -= 1 + _process(space, OpenQueue(space, user_id, device_id), budget)
         yield _SCAN_WORK
     deduplication.forget(space, SENT_AT_ONCE_MAX)
     revocations.sweep(space)
     yield from timers.fire(space)
 
 
-def _do(space: UserSpace, queue: OpenQueue, budget: int) -> int:
-    """Does what is due in a queue; how many messages were looked at."""
+def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:
+    """Processes what is due in a queue. Returns the number of messages examined."""
     spent = _queue_scheduled(space, queue, budget)
     spent += _expire_by_time(space, queue, budget - spent)
     more, expire_ms = _expire_by_order(space, queue, budget - spent)
     spent += more
     if spent < budget:
-        first = [expire_ms, *_first_times(space, queue)]
-        queue.look_next(min([due_ms for due_ms in first if due_ms], default=0))
+        first = [expire_ms, *_next_deadlines(space, queue)]
+        queue.set_deadline(min([due_ms for due_ms in first if due_ms], default=0))
     queue.close()
     return spent
 
@@ -85,19 +84,19 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
 
 
 def _expire_by_time(space: UserSpace, queue: OpenQueue, budget: int) -> int:
-    """Expires the messages that do not live the default time."""
+    """Expires the messages with a custom TTL."""
     rows = list(islice(space.state.scan(*keys.expiry_range(queue.key, space.clock_ms)), budget))
     for row_key, _ in rows:
         _, seq = keys.expiry_of_row(row_key)
         encoded = space.get(keys.entry_key(queue.key, seq))
-        assert encoded is not None, f"message {seq} is to expire, and not there"
+        assert encoded is not None, f"message {seq} is in the expiry index, but missing"
         _expire(queue, seq, encoded)
     return len(rows)
 
 
 def _expire_by_order(space: UserSpace, queue: OpenQueue, budget: int) -> tuple[int, int]:
-    """Expires the messages that live the default time. Returns how many messages were looked at, and when the
-    first such one that is left expires; 0: there is none, or the budget did not suffice to find it."""
+    """Expires the messages with the default TTL. Returns the number examined, and the next such expiry (0 if
+    there is none, or the budget ran out)."""
     row = queue.row
     spent = 0
     seq = max(row.default_from_seq, row.ack_floor + 1)
@@ -123,9 +122,8 @@ def _expire(queue: OpenQueue, seq: int, encoded: bytes) -> None:
     queue.row.expired += 1
 
 
-def _first_times(space: UserSpace, queue: OpenQueue) -> tuple[int, int]:
-    """Returns when the first message expires that does not live the default time, and when the first
-    scheduled one is due; 0: there is none."""
+def _next_deadlines(space: UserSpace, queue: OpenQueue) -> tuple[int, int]:
+    """Returns the earliest custom expiry and the earliest scheduled delivery, each 0 if there is none."""
     expiring = next(space.state.scan(*keys.expiry_range(queue.key)), None)
     scheduled = next(space.state.scan(*keys.scheduled_range(queue.key)), None)
     return (

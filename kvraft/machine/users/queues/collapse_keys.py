@@ -33,7 +33,7 @@ def stored(space: UserSpace, request: message_pb2.SendMessageRequest) -> str:
 
 
 def internal(purpose: str, *ids: str) -> str:
-    """Returns a key for messages that the state machine queues by itself. An end user cannot give it."""
+    """Returns a key for messages that the state machine generates. An end user's key cannot match it."""
     return purpose + ":" + blake2b("\0".join(ids).encode(), digest_size=16).hexdigest()
 
 
@@ -58,7 +58,7 @@ def _find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | N
         return None
     seq = int.from_bytes(row)
     encoded = space.get(keys.entry_key(queue_key, seq))
-    assert encoded is not None, f"a collapse key names message {seq}, which is not there"
+    assert encoded is not None, f"a collapse key names message {seq}, which is missing"
     return seq, encoded
 
 

@@ -1,7 +1,7 @@
-"""Poison: a message that a device fails to handle again and again is put aside, so that the others pass.
+"""Dead letters: a message whose delivery fails repeatedly is set aside, so that later ones are delivered.
 
-Only the first message of a queue is suspect. Deliveries run ahead, and a device that dies takes all of them
-with it; the one that killed it is, sooner or later, the first.
+Only failures of the first message count. A device that crashes fails all its in-flight messages, and the one
+that caused the crash eventually becomes the first.
 """
 
 from __future__ import annotations
@@ -20,19 +20,18 @@ from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2, user_data_pb2
 
 ATTEMPTS_MAX = 20
-"""A message whose delivery has failed so often is a dead letter."""
+"""Failed deliveries after which a message becomes a dead letter."""
 KEPT_MAX = 1_000
-"""Dead letters of one device; of more the oldest goes."""
+"""Dead letters per device. Beyond this, the oldest is deleted."""
 
 
 def is_suspect(queue: OpenQueue, seq: int) -> bool:
-    """Returns whether a failure of this message counts: it is the first one. The queue is settled."""
+    """Returns whether this is the first message, whose failures count. The queue must be settled."""
     return bool(queue.row.live) and seq == queue.row.ack_floor + 1
 
 
 def count_failure(space: UserSpace, queue: OpenQueue, reason: str) -> bool:
-    """Counts a failure of the first message. Returns whether it is a dead letter now. The queue is
-    settled."""
+    """Counts a failure of a settled queue's first message. Returns whether it became a dead letter."""
     row = queue.row
     seq = row.ack_floor + 1
     if row.suspect_seq != seq:
@@ -40,7 +39,7 @@ def count_failure(space: UserSpace, queue: OpenQueue, reason: str) -> bool:
     row.attempts += 1
     if row.attempts < ATTEMPTS_MAX:
         return False
-    _bury(space, queue, seq, reason)
+    _dead_letter(space, queue, seq, reason)
     return True
 
 
@@ -48,7 +47,7 @@ def count_failure(space: UserSpace, queue: OpenQueue, reason: str) -> bool:
 def fail_delivery(
     space: UserSpace, command: user_data_pb2.FailDeliveryCommand
 ) -> user_data_pb2.FailDeliveryResponse:
-    """Counts a failed delivery, if it was that of the first message."""
+    """Counts a failed delivery if the message is the first in its queue."""
     queue = OpenQueue(space, command.user_id, command.device_id)
     if not is_suspect(queue, command.seq):
         return user_data_pb2.FailDeliveryResponse()
@@ -57,9 +56,9 @@ def fail_delivery(
     return user_data_pb2.FailDeliveryResponse(dead=dead)
 
 
-def _bury(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> None:
+def _dead_letter(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> None:
     encoded = space.get(keys.entry_key(queue.key, seq))
-    assert encoded is not None, f"message {seq} is the first one, and not there"
+    assert encoded is not None, f"message {seq} should be the first, but is missing"
     entry = queue.take(seq, encoded)
     entry.reason, entry.attempts, entry.dead_ms = reason, queue.row.attempts, space.clock_ms
     row = queue.row
@@ -76,14 +75,13 @@ def _bury(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> None:
 def redrive(
     space: UserSpace, request: message_pb2.RedriveDeadLettersRequest
 ) -> message_pb2.RedriveDeadLettersResponse | Failed:
-    """Queues dead letters again, in their order, as far as there is room. They collapse with nothing: newer
-    messages may have the same key."""
+    """Requeues dead letters in order while they fit, without collapse keys, which newer messages may have."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
-    letters = _chosen(space, queue, request.seqs)
+    rows = _select(space, queue, request.seqs)
     redriven = 0
-    for row_key, encoded in letters:
+    for row_key, encoded in rows:
         entry = EntryRow.decode(encoded)
         if not queue.has_room(entry.size_bytes):
             break
@@ -96,7 +94,7 @@ def redrive(
     if redriven:
         queue.row.dead_letters -= redriven
         queue.close()
-    return message_pb2.RedriveDeadLettersResponse(redriven=redriven, left=len(letters) - redriven)
+    return message_pb2.RedriveDeadLettersResponse(redriven=redriven, left=len(rows) - redriven)
 
 
 @command("delete_dead_letters")
@@ -107,12 +105,12 @@ def delete(
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
-    letters = _chosen(space, queue, request.seqs)
-    for row_key, encoded in letters:
+    rows = _select(space, queue, request.seqs)
+    for row_key, encoded in rows:
         _drop(space, queue, row_key, encoded)
-    if letters:
+    if rows:
         queue.close()
-    return message_pb2.DeleteDeadLettersResponse(deleted=len(letters))
+    return message_pb2.DeleteDeadLettersResponse(deleted=len(rows))
 
 
 def _drop(space: UserSpace, queue: OpenQueue, row_key: bytes, encoded: bytes) -> None:
@@ -121,8 +119,8 @@ def _drop(space: UserSpace, queue: OpenQueue, row_key: bytes, encoded: bytes) ->
     queue.row.dead_letters -= 1
 
 
-def _chosen(space: UserSpace, queue: OpenQueue, seqs: Iterable[int]) -> list[tuple[bytes, bytes]]:
-    """Returns the rows of those dead letters that are there, in their order; of none that are named, all."""
+def _select(space: UserSpace, queue: OpenQueue, seqs: Iterable[int]) -> list[tuple[bytes, bytes]]:
+    """Returns the rows of the existing dead letters among `seqs` in order, or all if `seqs` is empty."""
     wanted = sorted(set(seqs))
     if not wanted:
         return list(space.state.scan(*keys.dead_letter_range(queue.key)))

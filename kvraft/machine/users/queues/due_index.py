@@ -1,7 +1,7 @@
-"""The index of what is due: in each slot the queues by time, and over the slots a row for each by its first.
+"""The deadline index: the queues of each slot by deadline, and the slots by their earliest deadline.
 
-The rows of a slot belong to its owners. Those over the slots only say where to look: a slot has exactly one,
-by the time of its first queue, or none.
+The first level belongs to the slot. The second is derived from it, with one row for each slot that has a
+deadline.
 """
 
 from __future__ import annotations
@@ -14,8 +14,7 @@ from kvraft.storage.interfaces import StateReader
 
 
 def until(state: StateReader, clock_ms: int) -> Iterator[tuple[str, str]]:
-    """Yields user and device of each queue in which something is due at `clock_ms`, the slot that has waited
-    longest first."""
+    """Yields the user and device ID of each queue that is due at `clock_ms`, the most overdue slot first."""
     for slot_row, _ in placement.served(state).scan(*keys.due_slot_range(clock_ms)):
         _, slot = keys.slot_of_due_row(slot_row)
         for row_key, _ in state.scan(*keys.due_range(slot, clock_ms)):
@@ -24,7 +23,7 @@ def until(state: StateReader, clock_ms: int) -> Iterator[tuple[str, str]]:
 
 
 def put(space: UserSpace, due_ms: int, user_id: str, device_id: str) -> None:
-    """Adds a queue, which is not in the index."""
+    """Adds a queue that is not in the index."""
     row_key = keys.due_key(due_ms, user_id, device_id)
     slot = keys.slot_of_row(row_key)
     first_ms = due_ms if _is_first(space, slot, due_ms) else _first_ms(space, slot)
@@ -37,7 +36,7 @@ def put(space: UserSpace, due_ms: int, user_id: str, device_id: str) -> None:
 
 
 def delete(space: UserSpace, due_ms: int, user_id: str, device_id: str) -> None:
-    """Removes a queue, which is in the index by this time."""
+    """Removes a queue that is indexed at `due_ms`."""
     row_key = keys.due_key(due_ms, user_id, device_id)
     slot = keys.slot_of_row(row_key)
     space.delete(row_key, keys.NO_ROW)
@@ -58,7 +57,7 @@ def _is_first(space: UserSpace, slot: int, due_ms: int) -> bool:
 
 
 def _first_ms(space: UserSpace, slot: int) -> int | None:
-    """Returns when the first queue of a slot is due; None if none is in the index."""
+    """Returns the earliest deadline in a slot, if any."""
     for row_key, _ in space.state.scan(*keys.due_range(slot)):
         return keys.queue_of_due_row(row_key)[0]
     return None

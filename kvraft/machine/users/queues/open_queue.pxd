@@ -14,11 +14,11 @@ cdef class OpenQueue:
     cdef public QueueRow row
     cdef UserSpace _space
     cdef object _previous
-    cdef bint _appended, _took
+    cdef bint _appended, _removed
 
     cpdef bint has_room(self, size_bytes) except -1
     cpdef append(self, EntryRow entry, bytes encoded)
-    cdef _look_at(self, due_ms)
+    cdef _add_deadline(self, due_ms)
     @cython.locals(entry=EntryRow, row=QueueRow, space=UserSpace)
     cpdef EntryRow take(self, seq, bytes encoded)
     cpdef release(self, EntryRow entry)

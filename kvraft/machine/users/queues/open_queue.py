@@ -1,9 +1,8 @@
 """A queue while a command changes it.
 
-What happens to a queue goes through here: its counters, the number before its first message, the rows that
-find messages by their time or collapse key, and its one row in the index of what is due. `close` writes the
-queue's row and holds its laws: every number that was given is accounted for, and the index says when to look
-at this queue next. Two of one queue must not be open at the same time.
+Every change goes through `OpenQueue`, which maintains the counters, `ack_floor`, the expiry and collapse key
+indexes, and the queue's row in the deadline index. `close` writes the queue's row and asserts that every
+sequence number is accounted for. A queue must not be open twice at the same time.
 """
 
 from __future__ import annotations
@@ -16,16 +15,16 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies, collapse_keys, due_index, push_feed, queues, sequences
 from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue
 
-DEFAULT_LIFE_MS = 30 * 24 * 60 * 60 * 1000
-"""How long a message lives in a queue if its sender does not say."""
+DEFAULT_TTL_MS = 30 * 24 * 60 * 60 * 1000
+"""The TTL of a message whose sender sets none."""
 
 _SEQ = struct.Struct(">Q")
 
 
 def set_expiry(entry: EntryRow, clock_ms: int) -> None:
-    """Sets when an entry expires that is queued now. The entries of a queue that live the default time expire
-    in their order, because replicated time does not go back."""
-    default_ms = clock_ms + DEFAULT_LIFE_MS
+    """Sets the expiry of an entry that is queued now. Entries with the default TTL expire in queue order,
+    because replicated time is monotonic."""
+    default_ms = clock_ms + DEFAULT_TTL_MS
     expire_ms = entry.expire_ms
     if not expire_ms:
         entry.expire_ms = default_ms
@@ -35,7 +34,7 @@ def set_expiry(entry: EntryRow, clock_ms: int) -> None:
 class OpenQueue:
     """The queue of a device."""
 
-    __slots__ = ("_appended", "_previous", "_space", "_took", "device_id", "key", "row", "user_id")
+    __slots__ = ("_appended", "_previous", "_removed", "_space", "device_id", "key", "row", "user_id")
 
     def __init__(self, space: UserSpace, user_id: str, device_id: str) -> None:
         self._space = space
@@ -48,22 +47,22 @@ class OpenQueue:
             if self._previous is None
             else decode_queue(self._previous)
         )
-        self._took = False
-        """Whether the first message may be another than `ack_floor` says."""
+        self._removed = False
+        """Whether a message was removed, so that `ack_floor` may be stale."""
         self._appended = False
 
     def has_room(self, size_bytes: int) -> bool:
-        """Returns whether the quota lets a message of this size in."""
+        """Returns whether a message of this size fits the quota."""
         row = self.row
         return (
             row.live + row.scheduled < queues.MESSAGES_MAX
             and row.live_bytes + row.scheduled_bytes + size_bytes <= queues.BYTES_MAX
         )
 
-    # --- messages that come -----------------------------------------------------------------------
+    # --- adding messages --------------------------------------------------------------------------
 
     def append(self, entry: EntryRow, encoded: bytes) -> int:
-        """Puts a message at the end; the number that it gets. `encoded` is `entry` as it is written."""
+        """Appends a message and returns its sequence number. `encoded` is the encoding of `entry`."""
         row = self.row
         seq = row.next_seq
         if entry.collapse_key:
@@ -75,19 +74,19 @@ class OpenQueue:
         row.live += 1
         row.live_bytes += entry.size_bytes
         self._appended = True
-        self._look_at(entry.expire_ms)
+        self._add_deadline(entry.expire_ms)
         return seq
 
     def schedule(self, entry: EntryRow, encoded: bytes, due_ms: int) -> None:
-        """Keeps a message until it is due."""
+        """Stores a scheduled message."""
         row = self.row
         self._space.put(keys.scheduled_key(self.key, due_ms, self._space.revision), encoded, None)
         row.scheduled += 1
         row.scheduled_bytes += entry.size_bytes
-        self._look_at(due_ms)
+        self._add_deadline(due_ms)
 
     def unschedule(self, row_key: bytes, encoded: bytes) -> EntryRow:
-        """Takes a scheduled message away. Its body keeps the reference."""
+        """Removes a scheduled message, but does not release its body."""
         entry = decode_entry(encoded)
         self._space.delete(row_key, encoded)
         self.row.scheduled -= 1
@@ -100,14 +99,14 @@ class OpenQueue:
             self.row.collapsed += 1
         self._space.put(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq), None)
 
-    def _look_at(self, due_ms: int) -> None:
-        """Notes that something is due then."""
+    def _add_deadline(self, due_ms: int) -> None:
+        """Moves the queue's deadline to `due_ms` if that is earlier."""
         row = self.row
         if not row.due_ms or due_ms < row.due_ms:
-            self.look_next(due_ms)
+            self.set_deadline(due_ms)
 
-    def look_next(self, due_ms: int) -> None:
-        """Notes that nothing is due before; 0: that nothing is due at all."""
+    def set_deadline(self, due_ms: int) -> None:
+        """Sets the queue's deadline, before which nothing is due. 0 removes it."""
         before = self.row.due_ms
         if before == due_ms:
             return
@@ -117,11 +116,10 @@ class OpenQueue:
             due_index.put(self._space, due_ms, self.user_id, self.device_id)
         self.row.due_ms = due_ms
 
-    # --- messages that go -------------------------------------------------------------------------
+    # --- removing messages ------------------------------------------------------------------------
 
     def take(self, seq: int, encoded: bytes) -> EntryRow:
-        """Takes a message away, whose row holds `encoded`; the caller counts what for. Its body keeps the
-        reference."""
+        """Removes the message in row `encoded`. The caller counts the outcome and releases the body."""
         space, row = self._space, self.row
         entry = decode_entry(encoded)
         space.delete(keys.entry_key(self.key, seq), encoded)
@@ -133,28 +131,27 @@ class OpenQueue:
         row.live_bytes -= entry.size_bytes
         if seq == row.ack_floor + 1:
             row.ack_floor = seq
-        self._took = True
+        self._removed = True
         return entry
 
     def release(self, entry: EntryRow) -> None:
-        """Lets go of a message that is gone for good."""
+        """Releases the shared body of a message that is permanently removed."""
         if entry.body_id:
             bodies.release(self._space, entry.body_owner, entry.body_id)
 
     def taken_through(self, seq: int) -> None:
-        """Notes that all messages up to this number are gone: spares `settle` to look for them."""
+        """Records that all messages up to `seq` are removed, which saves `settle` the lookups."""
         self.row.ack_floor = max(self.row.ack_floor, seq)
 
     def settle(self) -> None:
-        """Makes `ack_floor` the number before the first message. Failed attempts of one that is not the first
-        any more are forgotten."""
+        """Moves `ack_floor` to just before the first message, and resets `attempts` if that has changed."""
         row = self.row
-        if not self._took:
+        if not self._removed:
             return
-        self._took = False
+        self._removed = False
         if row.live:
             found = queues.first_from(self._space.state, self.key, row.ack_floor + 1, row.next_seq)
-            assert found is not None, f"{row.live} messages are counted, and there is none"
+            assert found is not None, f"{row.live} messages are counted, but none exists"
             row.ack_floor = found[0] - 1
         else:
             row.ack_floor = row.next_seq - 1
@@ -168,7 +165,7 @@ class OpenQueue:
         assert (
             row.next_seq - 1 - row.skipped
             == row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged
-        ), f"the numbers of a queue do not add up: {row}"
+        ), f"the counters of a queue are inconsistent: {row}"
         if row.push:
             self._update_push_entry()
         self._space.put(self.key, row.encode(), self._previous)
@@ -206,7 +203,7 @@ def new_entry(
     if queue_count == 1:
         entry.message = message.encoded
     else:
-        entry.body_owner = message.user_id  # none of a message to a group: several users share it
+        entry.body_owner = message.user_id  # empty for a group message, which several users share
         entry.body_id = bodies.add(space, entry.body_owner, message.encoded, queue_count)
     return entry
 

@@ -1,4 +1,4 @@
-"""Purging: a queue is emptied, and goes on with its numbers."""
+"""Purging empties a queue. Its sequence numbers continue."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvraft.v1 import message_pb2
 
 @command("purge_queue", work=queues.MESSAGES_MAX)
 def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
-    """Deletes all messages, also those that are scheduled. Dead letters stay."""
+    """Deletes all queued and scheduled messages, but not the dead letters."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
@@ -33,6 +33,6 @@ def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
         yield 0
     if purged or unscheduled:
         queue.taken_through(row.next_seq - 1)
-        queue.look_next(0)
+        queue.set_deadline(0)
         queue.close()
     return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)

@@ -1,7 +1,7 @@
-"""The rows of a queue and of its messages. A disk format: every node must write the same bytes.
+"""The rows of a queue and its messages. This is a disk format: every node must write the same bytes.
 
-Every node reads and writes them for every message, so they have a fixed layout: a field of protobuf costs
-more than one of these, and a message that is acknowledged need not be parsed.
+Every node reads and writes them for every message, so they have a fixed layout: it is cheaper than protobuf,
+and an acknowledged message need not be parsed.
 """
 
 from __future__ import annotations
@@ -9,34 +9,33 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 
-# The fields in their order. Little-endian, and those that are mostly 0 last: zeros at the end are left out.
+# The fields in order, little-endian. Those that are usually 0 come last, because trailing zeros are omitted.
 _QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQQ")
 _QUEUE_BYTES = _QUEUE.size
 _BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
 """The first six fields. Sending and acknowledging leave the others at 0."""
 _BUSY_QUEUE_BYTES = _BUSY_QUEUE.size
 _PADDING = bytes(_BUSY_QUEUE_BYTES)
-# The numbers and flags in their order, and the lengths of the three texts; then these, then the message.
+# The numbers and flags in order, and the lengths of the three strings. The strings and the message follow.
 _ENTRY = struct.Struct("<IQQQ??QQBBBH")
 _ENTRY_BYTES = _ENTRY.size
 
 
 @dataclass
 class QueueRow:
-    """How a queue stands; there is no row before its first message. Counters are those of `Queue`."""
+    """The state of a queue, stored from its first message on. The counters are those of `Queue`."""
 
     next_seq: int = 1
     due_ms: int = 0
-    """No message expires, and none is due, before this time: where the queue is in the index of what is
-    due; 0: it is not there."""
+    """The queue's time in the deadline index, before which nothing expires or is due; 0 if not indexed."""
     live: int = 0
     live_bytes: int = 0
     ack_floor: int = 0
-    """Everything up to it is gone."""
+    """All messages up to this sequence number are removed."""
     acked: int = 0
     default_from_seq: int = 0
-    """No message before this one lives the default time: where to look for the next such one to expire. They
-    expire in the order of the queue; all others have a row by their time."""
+    """Where the search for the next expiring message with the default TTL starts: no earlier message has that
+    TTL. These expire in queue order; all others are in the expiry index."""
     expired: int = 0
     collapsed: int = 0
     dead: int = 0
@@ -45,14 +44,13 @@ class QueueRow:
     scheduled_bytes: int = 0
     dead_letters: int = 0
     suspect_seq: int = 0
-    """The message that `attempts` counts: the oldest one."""
+    """The oldest message, whose failed deliveries `attempts` counts."""
     attempts: int = 0
-    """How often its delivery has failed."""
     skipped: int = 0
-    """How many sequence numbers were left out (`sequences`). This and the next two are 0 below level 2."""
+    """The number of skipped sequence numbers (`sequences`). This and the next two are 0 below level 2."""
     skipped_after_seq: int = 0
     skipped_through_seq: int = 0
-    """The most recent range that was left out."""
+    """The most recently skipped range."""
     push: int = 0
     """The device's state in the push feed (`push_feed`); 0 without a push token."""
 
@@ -71,7 +69,7 @@ class QueueRow:
 
     @staticmethod
     def decode(row: bytes) -> QueueRow:
-        """Returns what a row says. Raises struct.error."""
+        """Decodes a row. Raises struct.error."""
         return decode_queue(row)
 
     def encode(self) -> bytes:
@@ -128,33 +126,33 @@ class EntryRow:
     """A queued, scheduled or dead message. Times are replicated time."""
 
     size_bytes: int
-    """What it counts for the quota."""
+    """Its size for the quota."""
     revision: int
-    """At which it was accepted."""
+    """The revision that accepted it."""
     accept_ms: int
     expire_ms: int
-    """0, if it is scheduled: the default time after it is due."""
+    """0 for a scheduled message whose default TTL starts when it is due."""
     request_receipt: bool
-    """Whether its sender wants a receipt, which is asked without reading the message."""
+    """Copied from the message, so that an acknowledgement need not parse it."""
     own_expiry: bool = False
-    """Whether it does not live the default time, and so has a row by its time."""
+    """Whether it has a custom TTL, and therefore a row in the expiry index."""
     body_id: int = 0
-    """Of the body that it shares with others (`bodies`); 0: it has `message`."""
+    """The ID of its shared body (`bodies`), or 0 if `message` holds the body."""
     dead_ms: int = 0
-    """Of a dead letter: when it was given up."""
+    """When it became a dead letter."""
     attempts: int = 0
-    """Of a dead letter: how often its delivery failed."""
+    """The number of failed deliveries of a dead letter."""
     body_owner: str = ""
-    """The user whose queues share the body; empty: queues of several users do."""
+    """The user whose queues share the body; empty if several users share it."""
     collapse_key: str = ""
     reason: str = ""
-    """Of a dead letter: what the last failure said."""
+    """The reason for the last failure of a dead letter."""
     message: bytes = b""
-    """A `Message`, encoded."""
+    """An encoded `Message`."""
 
     @staticmethod
     def decode(row: bytes) -> EntryRow:
-        """Returns what a row says. Raises struct.error, UnicodeDecodeError."""
+        """Decodes a row. Raises struct.error or UnicodeDecodeError."""
         return decode_entry(row)
 
     def encode(self) -> bytes:

@@ -1,8 +1,7 @@
 """Finding, replacing and removing the copy of a message in a queue, by the revision that accepted it.
 
-Entries are in revision order, except for scheduled and redriven messages and those from other cells,
-which join the queue late. A binary
-search is therefore tried first, and a linear one only within the budget of the command.
+Entries are in revision order, except for scheduled and redriven messages and those from other cells, which
+join the queue late. A binary search is therefore tried first, and a linear one within the command's budget.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
-"""Message queues as they are read, and how all of one goes.
+"""Reading and removing message queues. `open_queue` makes all other changes.
 
-A queue is a row with its counters and, behind it, a row for each message under the number it was given. The
-numbers of messages that are gone leave holes: `ack_floor` is the number before the first message that is
-there, or the last number that was given if there is none. Changes are made by `open_queue.OpenQueue`.
+A queue is a row of counters, followed by a row for each message under its sequence number. `ack_floor` is the
+number before the first remaining message, or the last number assigned if the queue is empty.
 
-Messages are looked for one by one by their numbers, which are dense but for the few that expired, were
-collapsed or acknowledged out of turn; only across a wide hole rows are scanned for the next one.
+Sequence numbers are dense, except where messages expired, were collapsed or were acknowledged out of order.
+Messages are therefore read by point lookups, and only a wide gap needs a scan.
 """
 
 from __future__ import annotations
@@ -26,16 +25,16 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 MESSAGES_MAX = QUEUE_MESSAGES_MAX
-"""Of one queue, those that are scheduled included."""
+"""Per queue, including scheduled messages."""
 BYTES_MAX = QUEUE_BYTES_MAX
-"""Of the messages of one queue, as `size_of` counts them, those that are scheduled included."""
+"""Per queue, as `size_of` counts them, including scheduled messages."""
 _OVERHEAD_BYTES = 256
 _PROBES = 16
-"""Numbers that are looked up one by one before rows are scanned: a scan costs about as much."""
+"""Point lookups before falling back to a scan, which costs about as much."""
 _ENTRY_WORK = 5 * ROW_WORK
-"""Of a message that goes, with its places by time and collapse key, and its body and who else has it."""
-_ROWS_AT_ONCE = 256
-"""Rows that are held in memory while a queue is removed."""
+"""The cost of removing a message with its index rows, body and reference count."""
+_BATCH_ROWS = 256
+"""Rows held in memory while a queue is removed."""
 
 
 class QueuedMessage(NamedTuple):
@@ -44,12 +43,12 @@ class QueuedMessage(NamedTuple):
     seq: int
     entry: EntryRow
     message: message_pb2.Message
-    """What was sent, wherever it is stored."""
+    """The body, whether inline or shared."""
 
 
 def size_of(message: Outgoing) -> int:
-    """Returns what a message counts for the quota, bytes: its payload, the names of its media, and 256 for
-    the rest. Not the size of its row, which depends on how it is written."""
+    """Returns a message's size for the quota, in bytes: its payload, its media URI and MIME type, and 256 for
+    the rest. It does not depend on the encoding."""
     size_bytes = _OVERHEAD_BYTES + len(message.payload)
     media = message.media
     if media is not None:
@@ -58,7 +57,7 @@ def size_of(message: Outgoing) -> int:
 
 
 def find(state: StateReader, user_id: str, device_id: str) -> QueueRow:
-    """Returns how the queue of a device stands."""
+    """Returns the state of a device's queue."""
     return find_by_key(state, keys.queue_key(user_id, device_id))
 
 
@@ -69,8 +68,7 @@ def find_by_key(state: StateReader, queue: bytes) -> QueueRow:
 
 
 def first_from(state: StateReader, queue: bytes, seq: int, next_seq: int) -> tuple[int, bytes] | None:
-    """Returns the first message of the queue whose row is `queue` with this number or a higher one: its
-    number and row. `next_seq` is the queue's."""
+    """Returns the sequence number and row of the first message from `seq` on. `queue` is the queue's key."""
     probed = min(seq + _PROBES, next_seq)
     while seq < probed:
         row = state.get(keys.entry_key(queue, seq))
@@ -87,9 +85,8 @@ def first_from(state: StateReader, queue: bytes, seq: int, next_seq: int) -> tup
 def live_after(
     state: StateReader, user_id: str, device_id: str, after_seq: int, clock_ms: int
 ) -> Iterator[QueuedMessage]:
-    """Yields the messages with higher numbers than this, in order, without those that have expired by
-    `clock_ms`. Lazy, and good across changes of the state: it ends with the last message that was there when
-    it began."""
+    """Yields the messages after `after_seq` that have not expired by `clock_ms`, in order. The state may
+    change meanwhile; messages appended after the first step are not included."""
     row = find(state, user_id, device_id)
     queue = keys.queue_key(user_id, device_id)
     seq = max(after_seq, row.ack_floor) + 1
@@ -103,15 +100,15 @@ def live_after(
 
 
 def message_of(state: StateReader, entry: EntryRow) -> message_pb2.Message:
-    """Returns what was sent."""
+    """Returns the body of an entry, whether inline or shared."""
     if entry.body_id:
         return bodies.read(state, entry.body_owner, entry.body_id)
     return message_pb2.Message.FromString(entry.message)
 
 
 def delivery(row: QueueRow, queued: QueuedMessage, *, redelivered: bool = False) -> message_pb2.Delivery:
-    """Returns a message of the queue whose row is `row` as a device gets it. `redelivered`: the device may
-    have it already, which is also so if an attempt failed."""
+    """Returns the `Delivery` of a message. It is marked as redelivered if `redelivered` is set or an earlier
+    attempt failed."""
     seq, entry, message = queued
     failures = row.attempts if seq == row.suspect_seq else 0
     delivered = message_pb2.Delivery(
@@ -144,8 +141,7 @@ def encoded_delivery(
 
 
 def dead_letters(state: StateReader, user_id: str, device_id: str, after_seq: int) -> Iterator[QueuedMessage]:
-    """Yields the dead letters with higher numbers than this, in order. Not to be used across a change of the
-    state."""
+    """Yields the dead letters after `after_seq`, in order. The state must not change meanwhile."""
     queue = keys.queue_key(user_id, device_id)
     for row_key, row in state.scan(*keys.dead_letter_range(queue, after_seq + 1)):
         entry = EntryRow.decode(row)
@@ -153,13 +149,12 @@ def dead_letters(state: StateReader, user_id: str, device_id: str, after_seq: in
 
 
 def work_of(row: QueueRow) -> int:
-    """Returns how much work it is at most to take everything out of a queue."""
+    """Returns an upper bound of the work to empty a queue."""
     return _ENTRY_WORK * (row.live + row.scheduled + row.dead_letters)
 
 
 def remove(space: UserSpace, user_id: str, device_id: str) -> Generator[int, None, int]:
-    """Removes a queue with everything that is in it, dead letters among it; how many messages were queued or
-    scheduled."""
+    """Removes a queue, including its dead letters. Returns the number of queued and scheduled messages."""
     queue = keys.queue_key(user_id, device_id)
     row = space.get(queue)
     if row is None:
@@ -168,23 +163,23 @@ def remove(space: UserSpace, user_id: str, device_id: str) -> Generator[int, Non
     space.touched.queues[user_id, device_id] = None
     if header.due_ms:
         due_index.delete(space, header.due_ms, user_id, device_id)
-    for row_key, behind in rows_in_steps(space.state, queue + b"\x00", prefix_end(queue)):
-        if row_key[len(queue) : len(queue) + 1] in _WITH_ENTRY:
-            entry = EntryRow.decode(behind)
+    for row_key, encoded in rows_in_steps(space.state, queue + b"\x00", prefix_end(queue)):
+        if row_key[len(queue) : len(queue) + 1] in _ENTRY_TAGS:
+            entry = EntryRow.decode(encoded)
             if entry.body_id:
                 bodies.release(space, entry.body_owner, entry.body_id)
-        space.delete(row_key, behind)
+        space.delete(row_key, encoded)
         yield 0
     space.delete(queue, row)
     sequences.retire(space, queue, header)
     return header.live + header.scheduled
 
 
-_WITH_ENTRY = (b"e", b"l", b"v")
+_ENTRY_TAGS = (b"e", b"l", b"v")
 
 
 def rows_in_steps(state: StateReader, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the rows of a range that may be deleted one by one as they come."""
-    while rows := list(islice(state.scan(start, end), _ROWS_AT_ONCE)):
+    """Yields the rows of a range. The caller may delete each row as it is yielded."""
+    while rows := list(islice(state.scan(start, end), _BATCH_ROWS)):
         yield from rows
         start = rows[-1][0] + b"\x00"
