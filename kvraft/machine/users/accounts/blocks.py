@@ -1,7 +1,7 @@
-"""Block lists: whom a user does not want to hear from.
+"""Block lists.
 
-A list is looked at where a message is queued for its user (`scope`), inside that command, so a block holds
-for everything that comes after it in the log, wherever the sender and the recipient are connected.
+A list is read by the command that queues a message for its user (`scope`), so a block applies to everything
+after it in the log, wherever the sender and the recipient are connected.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from kvraft.v1 import contact_pb2, message_pb2
 
 
 def scope(state: StateReader, user_id: str, blocked: int, other: str) -> contact_pb2.BlockScope | None:
-    """Returns in which scope `user_id` has blocked `other`: DIRECT or DIRECT_AND_GROUPS; None if they have
-    not. `blocked` is how many they have blocked: for 0 no row is read."""
+    """Returns the scope in which `user_id` blocks `other`, if any. `blocked` is the length of the block list;
+    if it is 0, no row is read."""
     if not blocked:
         return None
     row = state.get(keys.blocked_key(user_id, other))
@@ -41,7 +41,7 @@ def is_between(state: StateReader, one: str, other: str) -> bool:
 
 
 def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_pb2.BlockedUser]:
-    """Yields whom a user has blocked, by id, from the first id after `after` on."""
+    """Yields a user's blocks in ID order, starting after `after`."""
     start, end = keys.of_user_range(user_id, b"b")
     if after:
         start = keys.blocked_key(user_id, after) + b"\x00"
@@ -51,7 +51,7 @@ def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_
 
 @command("block_user")
 def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> contact_pb2.BlockUserResponse | Failed:
-    """Blocks somebody, or changes what of them is blocked; the time of the block stays that of the first."""
+    """Blocks a user, or changes the scope of a block and keeps its time."""
     found = find_user(space.state, request.user_id)
     if found is None:
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
@@ -80,7 +80,7 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> contact_pb
 def unblock(
     space: UserSpace, request: contact_pb2.UnblockUserRequest
 ) -> contact_pb2.UnblockUserResponse | Failed:
-    """Ends a block, if there is one."""
+    """Removes a block, if it exists."""
     found = find_user(space.state, request.user_id)
     if found is None:
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id)

@@ -1,9 +1,9 @@
-"""Contacts, and what changed in them: a device keeps a copy and asks what is new since a revision.
+"""Contacts, and the change index with which a device synchronizes its copy from a revision.
 
-A contact is in two places: under its id, and under the revision that changed it last, where it moves to with
-each change. A deleted one is in the second only, until it comes back; a row that tells its revision finds it
-there. So what changed is one scan, in which each contact is once. The last 10,000 deletions of a user are
-remembered; `UserRow.contacts_floor_revision` is the newest one that is not.
+A contact is stored under its ID and indexed under the revision of its last change. A deleted contact keeps a
+tombstone in the index, and a row that points to it, until it is created again. One scan therefore lists each
+changed contact once. The last 10,000 tombstones of a user are kept; `UserRow.contacts_floor_revision` is the
+revision of the newest discarded one.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2
 
 DELETIONS_MAX = 10_000
-"""How many of one user are remembered."""
+"""Tombstones kept per user."""
 FIELDS = ("display_name", "favorite", "mute_until", "data")
-"""What an update may set."""
+"""The updatable fields."""
 NO_ETAG = "0"
 """The etag of a contact that does not exist."""
 
@@ -36,7 +36,7 @@ _REVISION = struct.Struct(">Q")
 
 
 def is_deletion(row: bytes) -> bool:
-    """Returns whether a row by revision says that a contact was deleted."""
+    """Returns whether a row of the change index is a tombstone."""
     return row == _DELETED
 
 
@@ -46,7 +46,7 @@ class ContactChange(NamedTuple):
     revision: int
     contact_id: str
     contact: contact_pb2.Contact | None
-    """None: it was deleted."""
+    """None if it was deleted."""
 
 
 # --- reads ----------------------------------------------------------------------------------------
@@ -59,7 +59,7 @@ def find(state: StateReader, user_id: str, contact_id: str) -> contact_pb2.Conta
 
 
 def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_pb2.Contact]:
-    """Yields the contacts of a user by id, from the first id after `after` on."""
+    """Yields a user's contacts in ID order, starting after `after`."""
     start, end = keys.of_user_range(user_id, b"c")
     if after:
         start = keys.contact_key(user_id, after) + b"\x00"
@@ -70,8 +70,8 @@ def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_
 def changes_after(
     state: StateReader, user_id: str, revision: int, contact_id: str = ""
 ) -> Iterator[ContactChange]:
-    """Yields what changed after `revision`, by revision and id; or in it or after it, but after
-    `contact_id`."""
+    """Yields the changes after `revision`, by revision and ID. With `contact_id`, resumes after that
+    change."""
     _, end = keys.of_user_range(user_id, b"d")
     start = (
         keys.contact_change_key(user_id, revision, contact_id) + b"\x00"
@@ -86,8 +86,8 @@ def changes_after(
 
 
 def floor_revision(user: row_pb2.UserRow) -> int:
-    """Returns the revision before which a copy may hold a contact that is gone: its deletion is forgotten, or
-    it was that of a user of the same id who was erased."""
+    """Returns the oldest revision from which a copy can be synchronized. An older copy may hold contacts
+    whose tombstones are discarded, or those of an erased user with the same ID."""
     return max(user.contacts_floor_revision, min(device.create_revision for device in user.devices))
 
 
@@ -110,7 +110,7 @@ def update(
 def batch_update(
     space: UserSpace, request: contact_pb2.BatchUpdateContactsRequest
 ) -> contact_pb2.BatchUpdateContactsResponse | Failed:
-    """Creates or changes contacts, all of them or none."""
+    """Atomically creates or changes contacts."""
     updated = _update(space, request.user_id, request.updates)
     if isinstance(updated, Failed):
         return updated
@@ -141,9 +141,9 @@ def delete(
     user.contacts -= 1
     user.deleted_contacts += 1
     if user.deleted_contacts > DELETIONS_MAX:
-        oldest = _oldest_deletion(space.state, request.user_id, user.contacts_floor_revision)
+        oldest = _oldest_tombstone(space.state, request.user_id, user.contacts_floor_revision)
         user.contacts_floor_revision, contact_id = oldest
-        user.deleted_contacts -= _forget_deletion(space, request.user_id, contact_id)
+        user.deleted_contacts -= _delete_tombstone(space, request.user_id, contact_id)
     put_user(space, request.user_id, user, user_row)
     return contact_pb2.DeleteContactResponse(deleted=True)
 
@@ -151,7 +151,7 @@ def delete(
 def _update(
     space: UserSpace, user_id: str, updates: Sequence[contact_pb2.ContactUpdate]
 ) -> list[contact_pb2.Contact] | Failed:
-    """Updates contacts, which are all different. Returns them as they are then."""
+    """Updates distinct contacts and returns their new values."""
     found = find_user(space.state, user_id)
     if found is None:
         return Failed(Reason.USER_NOT_FOUND, name=user_id)
@@ -169,7 +169,7 @@ def _update(
     for each, row, contact in zip(updates, rows, previous, strict=True):
         if contact is None:
             contact = contact_pb2.Contact(contact_id=each.contact.contact_id)  # noqa: PLW2901
-            user.deleted_contacts -= _forget_deletion(space, user_id, contact.contact_id)
+            user.deleted_contacts -= _delete_tombstone(space, user_id, contact.contact_id)
         _set_fields(contact, each)
         _move_change(space, user_id, contact, _CHANGED)
         contact.mod_revision = space.revision
@@ -202,8 +202,8 @@ def _move_change(space: UserSpace, user_id: str, contact: contact_pb2.Contact, r
     space.put(keys.contact_change_key(user_id, space.revision, contact.contact_id), row, None)
 
 
-def _forget_deletion(space: UserSpace, user_id: str, contact_id: str) -> int:
-    """Forgets that a contact was deleted: 1; 0: it is not remembered."""
+def _delete_tombstone(space: UserSpace, user_id: str, contact_id: str) -> int:
+    """Deletes a contact's tombstone. Returns the number deleted, 0 or 1."""
     deletion_key = keys.contact_deletion_key(user_id, contact_id)
     row = space.get(deletion_key)
     if row is None:
@@ -214,10 +214,10 @@ def _forget_deletion(space: UserSpace, user_id: str, contact_id: str) -> int:
     return 1
 
 
-def _oldest_deletion(state: StateReader, user_id: str, floor_revision: int) -> tuple[int, str]:
-    """Returns the revision and the contact of the oldest deletion that is remembered."""
+def _oldest_tombstone(state: StateReader, user_id: str, floor_revision: int) -> tuple[int, str]:
+    """Returns the revision and contact ID of the oldest tombstone."""
     _, end = keys.of_user_range(user_id, b"d")
     start = keys.contact_change_key(user_id, floor_revision + 1, "")
-    # What is passed over here is before the next floor: each row is, once in its life.
+    # The skipped rows end up below the next floor, so each row is skipped only once.
     row_key = next(row_key for row_key, row in state.scan(start, end) if row == _DELETED)
     return keys.revision_and_contact_of_row(row_key)

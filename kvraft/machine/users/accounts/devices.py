@@ -1,5 +1,4 @@
-"""Devices: what a user is reached on. The first one makes the user, and the last one stays until the user is
-erased."""
+"""Devices. The first one creates the user, and the last one stays until the user is erased."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ from kvraft.v1 import session_pb2
 def register(
     space: UserSpace, request: session_pb2.RegisterDeviceRequest
 ) -> session_pb2.RegisterDeviceResponse | Failed:
-    """Registers a new device, or gives one that is there a new label."""
+    """Registers a device, or changes the label of an existing one."""
     found = find_user(space.state, request.user_id)
     user, previous = (row_pb2.UserRow(), None) if found is None else found
     device = find_device(user, request.device_id)
@@ -42,7 +41,7 @@ def register(
 
 @command("remove_device", work=queues.MESSAGES_MAX)
 def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
-    """Removes a device with everything that belongs to it."""
+    """Removes a device and all its data."""
     user_id, device_id = request.user_id, request.device_id
     found = find_user(space.state, user_id)
     device = None if found is None else find_device(found[0], device_id)
@@ -57,13 +56,13 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     prekeys.remove(space, user_id, device_id)
     # A revocation from before the feature level was raised exists only in the user's row.
     revocations.record(space, user_id, {device_id: device.revoke_time.ToMilliseconds()})
-    _forget(space, user_id, device_id)
+    _unregister(space, user_id, device_id)
     return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
 
 
-def _forget(space: UserSpace, user_id: str, device_id: str) -> None:
+def _unregister(space: UserSpace, user_id: str, device_id: str) -> None:
     found = find_user(space.state, user_id)
-    assert found is not None, f"user {user_id!r} had the device just now"
+    assert found is not None, f"user {user_id!r} vanished during the removal of a device"
     user, previous = found
     left = [device for device in user.devices if device.device_id != device_id]
     del user.devices[:]

@@ -1,8 +1,7 @@
-"""Prekeys: with which others write to a device that is offline, encrypted end to end.
+"""Prekeys, with which other users start end-to-end encrypted sessions with an offline device.
 
-One-time prekeys of an algorithm go out in the order of their numbers, and whatever was taken stays taken: a
-device that uploads one again, because it has not heard what became of it, adds nothing. So none is ever given
-to two callers, whoever asks again and whichever node leads.
+One-time prekeys are handed out in key ID order, and an upload ignores IDs up to the last one taken. A device
+can therefore retry an upload, and no prekey is given to two callers, even across retries and failovers.
 """
 
 from __future__ import annotations
@@ -24,8 +23,8 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import prekey_pb2
 
 _HOUR_MS = 60 * 60 * 1_000
-_OLD_TAKERS = 100
-"""Rows of earlier hours that go whenever somebody takes."""
+_STALE_COUNTERS_MAX = 100
+"""Counters of earlier hours that one command deletes per device."""
 _DEVICE_WORK = ROW_WORK * 3 * PREKEY_ALGORITHMS_MAX
 
 Sets = dict[str, row_pb2.PrekeySetRow]
@@ -36,13 +35,13 @@ Sets = dict[str, row_pb2.PrekeySetRow]
 
 
 def find(state: StateReader, user_id: str, device_id: str) -> row_pb2.PrekeysRow | None:
-    """Returns what stands once for a device; None: it has uploaded nothing."""
+    """Returns a device's identity key and signed prekey, or None if it has uploaded none."""
     row = state.get(keys.prekeys_key(user_id, device_id))
     return None if row is None else row_pb2.PrekeysRow.FromString(row)
 
 
 def counts(state: StateReader, user_id: str, device_id: str) -> Iterator[prekey_pb2.PrekeyCount]:
-    """Yields what is left of each algorithm."""
+    """Yields the remaining prekey count of each algorithm."""
     yield from _counts(_sets(state, keys.prekeys_key(user_id, device_id)))
 
 
@@ -83,10 +82,10 @@ def _counts(sets: Sets) -> Iterator[prekey_pb2.PrekeyCount]:
 
 
 class _Upload(NamedTuple):
-    """What one brings."""
+    """The planned changes of an upload."""
 
     sets: Sets
-    """As they are to be, also those that stay as they are."""
+    """The resulting sets, including unchanged ones."""
     one_time: dict[bytes, bytes]
     """New rows."""
     conflicts: list[prekey_pb2.PrekeyConflict]
@@ -96,7 +95,7 @@ class _Upload(NamedTuple):
 def upload(
     space: UserSpace, request: prekey_pb2.UploadPrekeysRequest
 ) -> prekey_pb2.UploadPrekeysResponse | Failed:
-    """Adds to the prekeys of a device; with another identity key, in the place of all it had."""
+    """Adds prekeys to a device. A new identity key first discards all the existing ones."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     prekeys = keys.prekeys_key(request.user_id, request.device_id)
@@ -105,13 +104,13 @@ def upload(
     identity_key = request.identity_key or device.identity_key
     if not identity_key:
         return Failed(Reason.IDENTITY_KEY_MISSING)
-    begins_anew = identity_key != device.identity_key
-    planned = _plan(space.state, prekeys, request, {} if begins_anew else _sets(space.state, prekeys))
+    is_new_identity = identity_key != device.identity_key
+    planned = _plan(space.state, prekeys, request, {} if is_new_identity else _sets(space.state, prekeys))
     if len(planned.sets) > PREKEY_ALGORITHMS_MAX or any(
         each.one_time > PREKEYS_MAX for each in planned.sets.values()
     ):
         return Failed(Reason.TOO_MANY_PREKEYS)
-    if begins_anew:
+    if is_new_identity:
         remove(space, request.user_id, request.device_id)
         previous, device = None, row_pb2.PrekeysRow(identity_key=identity_key)
     if request.HasField("signed_prekey"):
@@ -128,19 +127,19 @@ def upload(
 def _plan(
     state: StateReader, prekeys: bytes, request: prekey_pb2.UploadPrekeysRequest, sets: Sets
 ) -> _Upload:
-    """Returns what an upload brings to a device that has these sets."""
+    """Returns the changes of an upload to a device that has these sets."""
     planned = _Upload(sets, {}, [])
     for each in request.sets:
         row = sets.setdefault(each.algorithm, row_pb2.PrekeySetRow())
         if each.HasField("last_resort"):
             row.last_resort.CopyFrom(each.last_resort)
             row.last_key_id = max(row.last_key_id, each.last_resort.key_id)
-        there = row.one_time > 0
+        has_prekeys = row.one_time > 0
         for prekey in each.one_time:
             if prekey.key_id <= row.taken_key_id:
                 continue
             row_key = keys.one_time_prekey_key(prekeys, each.algorithm, prekey.key_id)
-            known = state.get(row_key) if there else None
+            known = state.get(row_key) if has_prekeys else None
             if known is None:
                 planned.one_time[row_key] = prekey.data
                 row.one_time += 1
@@ -165,7 +164,7 @@ def remove(space: UserSpace, user_id: str, device_id: str) -> None:
 
 
 def forget_one_time(space: UserSpace, user_id: str, device_id: str) -> None:
-    """Removes the one-time prekeys of a device, as if all had been taken that it has uploaded."""
+    """Removes a device's one-time prekeys and marks all uploaded ones as taken."""
     prekeys = keys.prekeys_key(user_id, device_id)
     for algorithm, row in _sets(space.state, prekeys).items():
         for row_key, data in list(space.state.scan(*keys.one_time_prekeys_range(prekeys, algorithm))):
@@ -180,7 +179,7 @@ def forget_one_time(space: UserSpace, user_id: str, device_id: str) -> None:
 
 @command("take_prekeys", work=2 * _DEVICE_WORK)
 def take(space: UserSpace, request: prekey_pb2.TakePrekeysRequest) -> prekey_pb2.TakePrekeysResponse | Failed:
-    """Takes what one needs to write to a user."""
+    """Takes a prekey bundle for each requested device of a user."""
     found = find_user(space.state, request.user_id)
     if found is None:
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
@@ -196,20 +195,20 @@ def take(space: UserSpace, request: prekey_pb2.TakePrekeysRequest) -> prekey_pb2
         if row.HasField("signed_prekey"):
             bundle.signed_prekey.CopyFrom(row.signed_prekey)
         prekeys = keys.prekeys_key(request.user_id, device.device_id)
-        may_have_own = not request.actor_id or _counts_as_taken(space, prekeys, request.actor_id)
-        for algorithm, row_of_set in _sets(space.state, prekeys).items():
-            taken = _take(space, prekeys, algorithm, row_of_set) if may_have_own else None
+        is_within_limit = not request.actor_id or _count_request(space, prekeys, request.actor_id)
+        for algorithm, set_row in _sets(space.state, prekeys).items():
+            taken = _take(space, prekeys, algorithm, set_row) if is_within_limit else None
             if taken is not None:
                 bundle.prekeys.add(algorithm=algorithm, prekey=taken)
-            elif row_of_set.HasField("last_resort"):
-                bundle.prekeys.add(algorithm=algorithm, prekey=row_of_set.last_resort, is_last_resort=True)
+            elif set_row.HasField("last_resort"):
+                bundle.prekeys.add(algorithm=algorithm, prekey=set_row.last_resort, is_last_resort=True)
     return response
 
 
 def _take(
     space: UserSpace, prekeys: bytes, algorithm: str, row: row_pb2.PrekeySetRow
 ) -> prekey_pb2.Prekey | None:
-    """Takes the one-time prekey with the lowest number; None: there is none."""
+    """Takes the one-time prekey with the lowest key ID, if any."""
     first = next(space.state.scan(*keys.one_time_prekeys_range(prekeys, algorithm)), None)
     if first is None:
         return None
@@ -222,12 +221,12 @@ def _take(
     return prekey_pb2.Prekey(key_id=row.taken_key_id, data=data)
 
 
-def _counts_as_taken(space: UserSpace, prekeys: bytes, actor_id: str) -> bool:
-    """Counts that somebody takes of a device; False: as often as they may within the hour, since whoever
-    takes all leaves to everybody else the last resort."""
+def _count_request(space: UserSpace, prekeys: bytes, actor_id: str) -> bool:
+    """Counts an actor's request for a device's prekeys. Returns False at the hourly limit, which keeps one
+    user from leaving all others with only the last-resort prekey."""
     hour = space.clock_ms // _HOUR_MS
     earlier = (keys.prekey_taker_key(prekeys, 0), keys.prekey_taker_key(prekeys, hour))
-    for row_key, row in list(islice(space.state.scan(*earlier), _OLD_TAKERS)):
+    for row_key, row in list(islice(space.state.scan(*earlier), _STALE_COUNTERS_MAX)):
         space.delete(row_key, row)
     row_key = keys.prekey_taker_key(prekeys, hour, actor_id)
     previous = space.get(row_key)

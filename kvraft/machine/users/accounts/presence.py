@@ -1,4 +1,4 @@
-"""Presence: who is online, as far as somebody else may know."""
+"""Presence: whether a user is online, as visible to another user."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ class Presence(NamedTuple):
     online: bool
     """Whether any device has a session."""
     last_seen_day_ms: int = 0
-    """If not: the day on which a session of theirs last ended, since the Unix epoch; 0: never, or not for
-    this viewer."""
+    """For an offline user, the day on which a session last ended, in ms since the Unix epoch; 0 if hidden or
+    never."""
 
 
-_UNSEEN = Presence(online=False)
+_HIDDEN = Presence(online=False)
 
 
 def presence(state: StateReader, user_id: str, viewer_id: str) -> Presence:
     """Returns a user's presence for a viewer. A hidden user looks the same as one who does not exist."""
     found = find_user(state, user_id)
     if found is None or not _is_visible(state, user_id, found[0], viewer_id):
-        return _UNSEEN
+        return _HIDDEN
     for _ in state.scan(*keys.of_user_range(user_id, b"s")):
         return Presence(online=True)
     return Presence(online=False, last_seen_day_ms=found[0].last_seen_day_ms)

@@ -1,12 +1,12 @@
-"""Sessions: where each device is connected, for as long as a lease lives.
+"""Sessions: where each device is connected, for the lifetime of a lease.
 
-A session is one row beside its user, and a second one at its lease, by which the end of the lease finds it;
-a lease has a row for each slot in which it has sessions.
-Whoever opens one takes the place of the session before; its epoch, the revision, tells the two apart.
+A session is stored under its user and indexed under its lease, so that the lease's expiry finds it. A lease
+also has a row for each slot in which it has sessions. A new session replaces the previous one; its epoch is
+the revision that opened it.
 
-What begins and ends is recorded in the history under both rows, so that it can be watched by user and by
-lease; a session that moves to another lease is seen at both. There a row is either a `Session` or, where one
-has ended, the one byte of its `SessionEnd`; the row before it is the session that there was.
+Changes are recorded in the watch history by user and by lease, and under both leases if a session changes its
+lease. A value there is a `Session` or the single byte of a `SessionEnd`; the previous value is the old
+session.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def find(state: StateReader, user_id: str, device_id: str) -> session_pb2.Sessio
 
 
 def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[session_pb2.Session]:
-    """Yields the sessions of a user by device, those behind the device `after`."""
+    """Yields a user's sessions in device ID order, starting after `after`."""
     start, end = keys.of_user_range(user_id, b"s")
     for _, row in state.scan(keys.session_key(user_id, after) + b"\x00" if after else start, end):
         yield session_pb2.Session.FromString(row)
@@ -47,20 +47,19 @@ def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[sessi
 def of_lease(
     state: StateReader, lease_id: int, after: tuple[str, str] | None = None, first_shard: int = 0
 ) -> Iterator[tuple[str, str]]:
-    """Yields user and device of each session of a lease, slot by slot, those behind the session `after`."""
-    behind = keys.lease_session_key(lease_id, *after) if after else b""
-    first = keys.slot_of_row(behind) if after else int.from_bytes(placement.first_slot(first_shard))
+    """Yields the user and device ID of each session of a lease, slot by slot, starting after `after`."""
+    after_key = keys.lease_session_key(lease_id, *after) if after else b""
+    first = keys.slot_of_row(after_key) if after else int.from_bytes(placement.first_slot(first_shard))
     for slot_row, _ in placement.served(state).scan(*keys.lease_slot_range(lease_id, first)):
         _, slot = keys.slot_of_lease_row(slot_row)
         start, end = keys.lease_session_range(slot, lease_id)
-        for row_key, _ in state.scan(max(start, behind + b"\x00"), end):
+        for row_key, _ in state.scan(max(start, after_key + b"\x00"), end):
             _, user_id, device_id = keys.session_of_lease_row(row_key)
             yield user_id, device_id
 
 
 def end_of_row(row: bytes) -> SessionEnd | None:
-    """Returns why a session ended, if this is what a row of the history says; None: the row is a
-    `Session`."""
+    """Returns the `SessionEnd` in a value of the watch history, or None if it is a `Session`."""
     return SessionEnd(row[0]) if len(row) == 1 else None
 
 
@@ -112,7 +111,7 @@ def open_session(
 def close_session(
     space: UserSpace, request: session_pb2.CloseSessionRequest
 ) -> session_pb2.CloseSessionResponse:
-    """Closes a session that is still the one of this epoch."""
+    """Closes a session if it still has this epoch."""
     session = find(space.state, request.user_id, request.device_id)
     closed = session is not None and session.epoch == request.epoch
     if closed:
@@ -151,8 +150,8 @@ def revoke_sessions(
     return response
 
 
-def end(space: UserSpace, user_id: str, device_id: str, why: SessionEnd) -> bool:
-    """Ends the session of a device. False: it has none, and nothing was changed."""
+def end(space: UserSpace, user_id: str, device_id: str, reason: SessionEnd) -> bool:
+    """Ends the session of a device. Returns whether it had one."""
     row_key = keys.session_key(user_id, device_id)
     previous = space.get(row_key)
     if previous is None:
@@ -160,10 +159,10 @@ def end(space: UserSpace, user_id: str, device_id: str, why: SessionEnd) -> bool
     lease_id = session_pb2.Session.FromString(previous).lease_id
     space.delete(row_key, previous)
     _detach(space, lease_id, user_id, device_id)
-    _remember_last_seen(space, user_id)
-    ended = bytes((why,))
+    _update_last_seen(space, user_id)
+    ended = bytes((reason,))
     _record(space, user_id, [row_key, keys.lease_history_key(lease_id, user_id, device_id)], ended, previous)
-    space.touched.sessions[user_id, device_id] = why
+    space.touched.sessions[user_id, device_id] = reason
     push_tokens.session_changed(space, user_id, device_id)
     return True
 
@@ -203,7 +202,7 @@ def _detach(space: UserSpace, lease_id: int, user_id: str, device_id: str) -> No
         space.delete(keys.lease_slot_key(lease_id, slot), keys.NO_ROW)
 
 
-def _remember_last_seen(space: UserSpace, user_id: str) -> None:
+def _update_last_seen(space: UserSpace, user_id: str) -> None:
     found = find_user(space.state, user_id)
     assert found is not None, f"user {user_id!r} has a session and no row"
     user, previous = found

@@ -1,8 +1,7 @@
-"""The commands of groups: who comes and goes, and what members may do.
+"""The commands that change groups and their members.
 
-What may be done is decided here and not where a request comes in, because roles change under way: the rights
-of an `actor_id` are those it has at the command's own place in the log. An empty one is the application
-itself.
+Group roles are checked here and not at admission, because they may change while a command is in flight. An
+`actor_id` has the role that it has at the command's position in the log. An empty one is the application.
 """
 
 from __future__ import annotations
@@ -55,7 +54,7 @@ def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> Steps:
 
 @command("update_group")
 def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> group_pb2.UpdateGroupResponse | Failed:
-    """Changes what a group is called or carries."""
+    """Changes a group's title, data or options."""
     group = _permitted(space, request.group.group_id, request.actor_id, ADMIN)
     if isinstance(group, Failed):
         return group
@@ -70,7 +69,7 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> group_pb2
 
 @command("delete_group", work=MEMBERS_MAX)
 def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
-    """Deletes a group, if it exists, with everybody's membership."""
+    """Deletes a group and its memberships, if it exists."""
     if group_rows.find(space.state, request.group_id) is None:
         return group_pb2.DeleteGroupResponse(deleted=False)
     group = _permitted(space, request.group_id, request.actor_id, OWNER)
@@ -96,7 +95,7 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
     reads=lambda request: reading(*memberships.invitation_keys(request.user_ids, request.actor_id)),
 )
 def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> Steps:
-    """Adds those who are no members yet, all of them or none."""
+    """Atomically adds the users who are not members yet."""
     group = _permitted(space, request.group_id, request.actor_id, ADMIN)
     if isinstance(group, Failed):
         return group
@@ -120,14 +119,14 @@ def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> 
 
 @command("remove_group_members", work=MEMBERS_MAX)
 def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersRequest) -> Steps:
-    """Removes those who are members, all of them or none."""
+    """Atomically removes the users who are members."""
     group_id = request.group_id
     leaving = [
         found
         for each in request.user_ids
         if (found := group_rows.member(space.state, group_id, each)) is not None
     ]
-    # Everybody may leave; and who is no member any more has left already.
+    # Leaving needs no role, and succeeds for a former member too.
     leaves = list(request.user_ids) == [request.actor_id]
     others = [each.role for each in leaving if each.user_id != request.actor_id]
     right = ADMIN if max(others, default=MEMBER) == MEMBER else OWNER
@@ -156,7 +155,7 @@ def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersReques
 
 @command("set_group_member_role")
 def set_member_role(space: UserSpace, request: group_pb2.SetGroupMemberRoleRequest) -> Steps:
-    """Gives a member another role."""
+    """Changes a member's role."""
     group_id = request.group_id
     group = _permitted(space, group_id, request.actor_id, OWNER)
     if isinstance(group, Failed):
@@ -197,7 +196,7 @@ def _remove(space: UserSpace, group_id: str, leaving: Iterable[group_pb2.GroupMe
 def _permitted(
     space: UserSpace, group_id: str, actor_id: str, right: group_pb2.GroupRole
 ) -> group_pb2.Group | Failed:
-    """Returns the group, in which an actor may do what is the right of a role."""
+    """Returns the group if the actor has at least the role `right` in it."""
     group = group_rows.find(space.state, group_id)
     if group is None:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)

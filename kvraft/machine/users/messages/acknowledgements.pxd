@@ -11,7 +11,7 @@ cdef class _Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
     cdef object count
-    cdef dict wanted
+    cdef dict receipts
 
     @cython.locals(queue=OpenQueue, row=QueueRow)
     cdef through(self, through_seq)

@@ -1,8 +1,7 @@
-"""Acknowledgements: what a device has is deleted from its queue, and what it cannot handle is counted.
+"""Acknowledgements delete messages from a device's queue; negative ones count failed deliveries.
 
-Only the session that a device has may acknowledge: its epoch fences off those before it. The order within a
-command is acknowledgements first, then failures, then receipts, which are messages like any other and may go
-to the very queue that was acknowledged.
+Only the device's current session may acknowledge: its epoch fences off earlier ones. A command applies
+acknowledgements, then failures, then receipts, which are ordinary messages and may go to the same queue.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ _HONORING_BLOCKS = Order(honors_blocks=True)
 def acknowledge(
     space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest
 ) -> message_pb2.AcknowledgeMessagesResponse | Failed:
-    """Deletes what is acknowledged, and counts failures of the first message."""
+    """Deletes the acknowledged messages, and counts failures of the first remaining one."""
     # Slices, because iterating over a repeated field ends with a costly IndexError.
     acknowledgement = Acknowledgement(
         request.user_id, request.device_id, request.epoch, request.through_seq, request.seqs[:]
@@ -51,9 +50,9 @@ def apply(
         return refused
     queue = OpenQueue(space, user_id, device_id)
     row, through_seq, seqs = queue.row, acknowledgement.through_seq, acknowledgement.seqs
-    named = max(through_seq, *seqs, *[nack.seq for nack in nacks]) if seqs or nacks else through_seq
-    if named >= row.next_seq:
-        return Failed(Reason.SEQ_NOT_GIVEN, name=str(named))
+    highest_seq = max(through_seq, *seqs, *[nack.seq for nack in nacks]) if seqs or nacks else through_seq
+    if highest_seq >= row.next_seq:
+        return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
     acknowledging = _Acknowledging(space, queue)
     acknowledging.through(through_seq)
     for seq in seqs:
@@ -66,8 +65,8 @@ def apply(
             dead += dead_letters.count_failure(space, queue, nack.reason)
     if acknowledging.count or failures:
         queue.close()
-    if acknowledging.wanted:
-        _send_receipts(space, user_id, device_id, acknowledging.wanted)
+    if acknowledging.receipts:
+        _send_receipts(space, user_id, device_id, acknowledging.receipts)
     response = message_pb2.AcknowledgeMessagesResponse()  # keyword arguments cost more than assignments
     response.acknowledged, response.ack_floor = acknowledging.count, row.ack_floor
     if dead:
@@ -92,9 +91,9 @@ def _epoch_of(session: bytes) -> int:
     return session_pb2.Session.FromString(session).epoch
 
 
-def _send_receipts(space: UserSpace, user_id: str, device_id: str, wanted: Mapping[str, list[str]]) -> None:
+def _send_receipts(space: UserSpace, user_id: str, device_id: str, receipts: Mapping[str, list[str]]) -> None:
     """Queues a receipt for each sender, unless the sender is unknown, has a full queue or blocks the user."""
-    for sender_id, message_ids in wanted.items():
+    for sender_id, message_ids in receipts.items():
         for number, first in enumerate(range(0, len(message_ids), RECEIPT_MESSAGES_MAX)):
             receipt = message_pb2.Receipt(
                 user_id=user_id,
@@ -119,17 +118,17 @@ def _send_receipts(space: UserSpace, user_id: str, device_id: str, wanted: Mappi
 class _Acknowledging:
     """The acknowledgements of one command."""
 
-    __slots__ = ("_queue", "_space", "count", "wanted")
+    __slots__ = ("_queue", "_space", "count", "receipts")
 
     def __init__(self, space: UserSpace, queue: OpenQueue) -> None:
         self._space = space
         self._queue = queue
         self.count = 0
-        self.wanted: dict[str, list[str]] = {}
-        """The messages of each sender that wants receipts, in order."""
+        self.receipts: dict[str, list[str]] = {}
+        """The IDs of the messages that request a receipt, by sender and in order."""
 
     def through(self, through_seq: int) -> None:
-        """Acknowledges all messages up to this number."""
+        """Acknowledges all messages up to this sequence number."""
         queue, row = self._queue, self._queue.row
         seq = row.ack_floor + 1
         if through_seq < seq:
@@ -143,7 +142,7 @@ class _Acknowledging:
         queue.taken_through(through_seq)
 
     def one(self, seq: int) -> None:
-        """Acknowledges one message, if it is there."""
+        """Acknowledges one message, if it is still queued."""
         if seq > self._queue.row.ack_floor:
             encoded = self._space.get(keys.entry_key(self._queue.key, seq))
             if encoded is not None:
@@ -154,9 +153,9 @@ class _Acknowledging:
         self._queue.row.acked += 1
         self.count += 1
         if entry.request_receipt:
-            self._want_receipt(entry)
+            self._add_receipt(entry)
         self._queue.release(entry)
 
-    def _want_receipt(self, entry: EntryRow) -> None:
+    def _add_receipt(self, entry: EntryRow) -> None:
         message = queues.message_of(self._space.state, entry)
-        self.wanted.setdefault(message.sender_id, []).append(message.message_id)
+        self.receipts.setdefault(message.sender_id, []).append(message.message_id)

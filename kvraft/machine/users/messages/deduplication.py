@@ -1,8 +1,8 @@
-"""The memory for duplicates: what was sent in the last day, and what was answered.
+"""Deduplication records: the results of the sends of the last 24 hours.
 
-Rows lie in generations of a day, by the time at which a message was accepted, so a message that was accepted
-within the last 24 hours is in this generation or in the one before, and whole generations are forgotten in
-the order of their rows. A row names no user: its key is a digest, and what it answers leaves out names.
+Records are grouped into daily generations by accept time. A current one is therefore in this generation or
+the previous one, and older generations are deleted in key order. A record identifies no user: its key is a
+digest, and its result omits user IDs.
 """
 
 from __future__ import annotations
@@ -30,29 +30,28 @@ from kvraft.v1 import message_pb2
 _SWEEP = "sent"
 _USER, _GROUP = keys.RowKind.USER, keys.RowKind.GROUP
 FINGERPRINT_BYTES = 8
-"""What a row begins with; the answer follows, a `SendResult`."""
-# content type, lengths of payload and conversation id
+"""A record is a fingerprint of this length, followed by a `SendResult`."""
+# content type, lengths of payload and conversation ID
 _CONTENT = struct.Struct(">III")
 # size, lengths of URI, media type and SHA-256
 _MEDIA = struct.Struct(">QIII")
 
 
 def fingerprint(message: Outgoing) -> bytes:
-    """Returns 64 bits of what a message says. How it is written down does not count: that may change with the
-    version of a library, and all nodes must agree. When it was sent and how long it lives are not part of
-    it."""
+    """Returns a 64-bit hash of a message's content, without its times and TTL. It does not depend on the
+    protobuf encoding, which may differ between library versions, because all nodes must agree."""
     payload, conversation = message.payload, message.conversation_id.encode()
-    said = _CONTENT.pack(message.content_type, len(payload), len(conversation)) + payload + conversation
+    content = _CONTENT.pack(message.content_type, len(payload), len(conversation)) + payload + conversation
     media = message.media
     if media is not None:
         uri, mime_type, sha256 = media.uri.encode(), media.mime_type.encode(), media.sha256
         lengths = _MEDIA.pack(media.size_bytes, len(uri), len(mime_type), len(sha256))
-        said += lengths + uri + mime_type + sha256
-    return xxhash.xxh3_64_digest(said)
+        content += lengths + uri + mime_type + sha256
+    return xxhash.xxh3_64_digest(content)
 
 
 class SendRecord:
-    """What is known of one message that is being sent."""
+    """The deduplication record of a message that is being sent."""
 
     __slots__ = ("_fingerprint", "_message", "_row_key", "_row_key_before", "_space")
 
@@ -70,7 +69,7 @@ class SendRecord:
         )
 
     def answer(self) -> SendResult | Failed | None:
-        """Returns what the message was answered within the last day, or that another had its id; None: it is
+        """Returns the original result of a duplicate, a failure if the ID was reused, or None if it is
         new."""
         space = self._space
         row = space.get(self._row_key) or space.get(self._row_key_before)
@@ -96,7 +95,7 @@ class SendRecord:
         return space.state.get(today) or space.state.get(yesterday)
 
     def remember(self, result: SendResult) -> None:
-        """Keeps the answer of a message that is new; it must not name anybody."""
+        """Stores the result of a new message. It must not contain user IDs."""
         self._space.put(self._row_key, self._fingerprint + result.packed, None)
 
 
@@ -141,21 +140,21 @@ def check_row(row: bytes) -> None:
 
 
 def has_forgettable(state: StateReader, clock_ms: int) -> bool:
-    """Returns whether there are rows that are too old to matter."""
-    return next(_forgettable(state, clock_ms), None) is not None
+    """Returns whether there are expired records."""
+    return next(_expired(state, clock_ms), None) is not None
 
 
 def forget(space: UserSpace, rows_max: int) -> int:
-    """Deletes rows that are too old to matter, at most so many; how many."""
-    doomed = list(islice(_forgettable(space.state, space.clock_ms), rows_max))
-    for row_key, row in doomed:
+    """Deletes up to `rows_max` expired records and returns their number."""
+    expired = list(islice(_expired(space.state, space.clock_ms), rows_max))
+    for row_key, row in expired:
         space.delete(row_key, row)
-    if doomed:
-        sweeps.move(space.state, _SWEEP, doomed[-1][0])
-    return len(doomed)
+    if expired:
+        sweeps.move(space.state, _SWEEP, expired[-1][0])
+    return len(expired)
 
 
-def _forgettable(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
+def _expired(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
     if placement.is_moving(state):
         return iter(())  # a move compares the rows of two cells
     start, end = keys.sent_before(max(0, clock_ms // REMEMBERED_MS - 1))
