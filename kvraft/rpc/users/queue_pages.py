@@ -96,7 +96,7 @@ class DeadLetterPage:
         """The revision of the page before; 0: this is the first."""
 
     def read(self, state: StateReader, revision: int) -> tuple[list[message_pb2.DeadLetter], str]:
-        """Returns the letters of the page of a state at `revision`, and the token of the next one. Raises
+        """Returns a page of dead letters of the state at `revision`, and the next page token. Raises
         RequestError."""
         if not has_device(state, *self._device):
             raise RequestError.of(Reason.DEVICE_NOT_FOUND)

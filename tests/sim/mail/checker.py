@@ -1,7 +1,7 @@
 """What devices are owed, applied to what they were given.
 
 Everything is checked from the outside: what was sent and answered, what was given and acknowledged. Only in
-the end the rows of the state are looked at, whose laws nobody outside can see.
+the end the rows of the state are checked for invariants that no client can see.
 """
 
 from __future__ import annotations
@@ -219,7 +219,7 @@ def _check_not_given(given: Iterable[Given], message_id: str, user_id: str) -> N
 
 
 def check_state(state: StateReader) -> dict[Device, set[str]]:
-    """The laws of the rows when everything is read: counters, references, the index of what is due. The ids
+    """The invariants of the rows once everything is read: counters, references, the deadline index. The IDs
     of the messages that are dead, by device. Raises Violation."""
     referred: Counter[tuple[str, int]] = Counter()
     dead: dict[Device, set[str]] = {}

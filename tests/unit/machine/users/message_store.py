@@ -1,4 +1,4 @@
-"""Users with queues, and the laws that hold between the rows of queues after every command."""
+"""Users with queues, and the invariants that their rows satisfy after every command."""
 
 from __future__ import annotations
 

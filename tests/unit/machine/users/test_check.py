@@ -1,4 +1,4 @@
-"""The search for broken laws finds each one that is planted, and nothing in a state that commands made."""
+"""The invariant check finds each planted violation, and none in a state that commands produced."""
 
 from __future__ import annotations
 
