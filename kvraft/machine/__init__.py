@@ -30,6 +30,7 @@ Modules:
     snapshot_check          validates a received snapshot
     errors                  errors that prevent applying the log
     shards                  which shards this cell serves, and the shard of each row
+    gaps                    lets scans skip the index entries of shards in transit
     cells                   sharding: routing, the inbox of cross-shard effects and moves
     users                   devices, sessions, contacts, groups and messages
 """

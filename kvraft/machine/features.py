@@ -26,3 +26,7 @@ PUSH_FEED_RETRIES = 3
 """A cell stores the result of a push lease or acknowledgement that has a `shard_key`."""
 DIRECT_REVOCATION = 3
 """Revocation records no longer enter the outbox, because every cell sends its own to the others."""
+MOVED_BODIES = 3
+"""A cell stores a group message once, and a move carries it along instead of copying it into each entry."""
+MOVES_WITHOUT_REWRITE = 3
+"""The destination of a move rewrites its files only if the copy may hold data of an erased user."""

@@ -12,7 +12,7 @@ cdef class Machine:
     cdef public object clock_ms, is_amid_command, revision, shards
     cdef public list changes
     cdef public Touched touched
-    cdef object _caller, _clients, _has_request_id, _level, _memory_row, _migrated, _state
+    cdef object _caller, _clients, _has_request_id, _level, _memory_row, _migrated, _state, _store, _tracker
     cdef public long long allowance
     cdef readonly long long _work
 

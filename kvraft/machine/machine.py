@@ -89,6 +89,8 @@ class Machine:
         "_memory_row",
         "_migrated",
         "_state",
+        "_store",
+        "_tracker",
         "_work",
         "allowance",
         "changes",
@@ -100,7 +102,8 @@ class Machine:
     )
 
     def __init__(self, state: StateTransaction) -> None:
-        self._state = state
+        self._store = state
+        self._tracker: Tracker | None = None
         self.revision, self.clock_ms = read_memory(state)
         """`clock_ms`: replicated time, the highest stamp of any leader, ms since the Unix epoch."""
         self._memory_row = state.get(keys.MACHINE)
@@ -108,6 +111,7 @@ class Machine:
         """Only a migration writes this row, before any machine exists."""
         self.shards = state.get(shards.TABLE)
         """The status of each shard (`shards`); None unless the cluster is sharded."""
+        self._wrap_store()
         self._has_request_id = False
         self._clients = Clients(state)
         self._caller = NOBODY
@@ -160,16 +164,24 @@ class Machine:
 
     def track(self, moving: range) -> Tracker:
         """Between two entries, begins to record the changes to these shards, instead of any others."""
-        state = self._state.state if isinstance(self._state, Tracker) else self._state
-        self._state = tracker = Tracker(state, moving)
+        self._tracker = tracker = Tracker(self._store, moving)
+        self._wrap_store()
         return tracker
 
     def untrack(self, tracker: Tracker) -> bool:
         """Stops recording. Returns False if it had already stopped, as when a snapshot is installed."""
-        if self._state is not tracker:
+        if self._tracker is not tracker:
             return False
-        self._state = tracker.state
+        self._tracker = None
+        self._wrap_store()
         return True
+
+    def reader(self, state: StateReader) -> StateReader:
+        """Returns `state`, or an equal reader that skips the index entries of a move faster."""
+        return self._state if state is self._store else state
+
+    def _wrap_store(self) -> None:
+        self._state = shards.skipping_unserved(self._tracker or self._store, self.shards)
 
     def _users(self, space: KvSpace) -> UserSpace:
         users = UserSpace(space, self.clock_ms, self.touched, self._level, self._migrated)
@@ -294,7 +306,9 @@ class Machine:
     def _execute_cell(self, space: KvSpace, command: command_pb2.Command) -> Generator[None, None, Answer]:
         users = self._users(space)
         result = yield from self._run_steps(users, cell_commands.apply(users, command.cell))
-        self.shards = self._state.get(shards.TABLE)
+        if (table := self._state.get(shards.TABLE)) != self.shards:
+            self.shards = table
+            self._wrap_store()
         return (yield from self._finish_steps(space, result, changed=users.changed))
 
     def _execute_owned(

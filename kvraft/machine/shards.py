@@ -19,11 +19,13 @@ A shard's own rows lie in the spaces 04, 05, 06 and 03 04, in one range for each
 from __future__ import annotations
 
 from collections.abc import Container, Iterator
+from functools import partial
 
 from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD, shard_of
 from kvraft.internal.v1 import cell_pb2
+from kvraft.machine.gaps import WithGaps
 from kvraft.machine.keys import prefix_end
-from kvraft.storage.interfaces import StateReader
+from kvraft.storage.interfaces import StateReader, StateTransaction
 
 HOME = SHARDS
 """Stands for the rows that stay in cell 0, such as keys and leases."""
@@ -47,6 +49,7 @@ OWNERS, DUE = b"\x04", b"\x06"
 _SLOT_AT = {0x04: 1, 0x05: 5, 0x06: 1}
 _INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11}
 _PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
+_INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _PUSH_FEED)))
 _MEDIA_STORE = b"\x0f\x00"
 
 
@@ -89,13 +92,13 @@ def ranges(state: StateReader, shards: range, first_generation: int = 0) -> list
         *_generations(state, SENT, first_generation),
         DUE,
     ]
-    return [
-        (
-            prefix + first_slot(shards.start),
-            prefix_end(prefix) if shards.stop == SHARDS else prefix + first_slot(shards.stop),
-        )
-        for prefix in prefixes
-    ]
+    return [range_of(prefix, shards) for prefix in prefixes]
+
+
+def range_of(prefix: bytes, shards: range) -> tuple[bytes, bytes]:
+    """Returns the range of consecutive shards among the rows whose slot follows `prefix`."""
+    end = prefix_end(prefix) if shards.stop == SHARDS else prefix + first_slot(shards.stop)
+    return prefix + first_slot(shards.start), end
 
 
 def _generations(state: StateReader, space: bytes, first: int) -> Iterator[bytes]:
@@ -104,6 +107,13 @@ def _generations(state: StateReader, space: bytes, first: int) -> Iterator[bytes
         prefix = found[0][: len(space) + 4]
         yield prefix
         start = prefix_end(prefix)
+
+
+def incomplete_rows(state: StateReader) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the owners' rows of the shards that are arriving or being swept."""
+    for shard, status in enumerate(state.get(TABLE) or b""):
+        if status in (INCOMING, CLEANING):
+            yield from state.scan(*range_of(OWNERS, range(shard, shard + 1)))
 
 
 def is_moving(state: StateReader) -> bool:
@@ -115,6 +125,31 @@ def served(state: StateReader, statuses: Container[int] = SERVED) -> StateReader
     """Returns a reader whose scans skip the rows and index entries of the shards that are not served."""
     table = state.get(TABLE)
     return state if table is None else _Filtered(state, table, statuses)
+
+
+class InTransit(WithGaps):
+    """A state with rows of shards that it does not serve, for as long as `table` is current.
+
+    The indexes are ordered by time or destination, so a move can put any number of entries before the first
+    served one. Through this class, `served` reads them once instead of in every poll."""
+
+    __slots__ = ("table",)
+
+    def __init__(self, state: StateTransaction, table: bytes) -> None:
+        super().__init__(state, partial(_has_status, table, SERVED))
+        self.table = table
+
+
+def skipping_unserved(state: StateTransaction, table: bytes | None) -> StateTransaction:
+    """Returns the state, as an `InTransit` if it can have rows of shards that it does not serve."""
+    if table is None or not any(status in table for status in (FROZEN, INCOMING, CLEANING)):
+        return state
+    return InTransit(state, table)
+
+
+def _has_status(table: bytes, statuses: Container[int], row_key: bytes) -> bool:
+    shard = _of_row_or_index(row_key)
+    return shard is None or table[shard] in statuses
 
 
 class _Filtered:
@@ -131,7 +166,9 @@ class _Filtered:
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        for row in self._state.scan(start, end, reverse=reverse):
-            shard = _of_row_or_index(row[0])
-            if shard is None or self._table[shard] in self._statuses:
-                yield row
+        state, table, statuses = self._state, self._table, self._statuses
+        is_of_index = start.startswith(_INDEXES) and not reverse
+        if is_of_index and isinstance(state, InTransit) and (table, statuses) == (state.table, SERVED):
+            return state.scan_wanted(start, end)
+        rows = state.scan(start, end, reverse=reverse)
+        return (row for row in rows if _has_status(table, statuses, row[0]))

@@ -79,10 +79,11 @@ class Expiry:
             due_leases = _without_grace(replica.state, islice(due_leases, LEASES_AT_ONCE_MAX))
         ended = list(islice(due_leases, CANDIDATES_MAX))
         idle = self._idle_clients(replica.state, now_ms, clock_ms)
-        user_data = due.exists(replica.state, clock_ms) or keyed_answers.has_forgettable(
-            replica.state, clock_ms
+        user_data = (
+            due.exists(replica.machine.reader(replica.state), clock_ms)
+            or keyed_answers.has_forgettable(replica.state, clock_ms)
+            or shard_answers.has_forgettable(replica.state, clock_ms)
         )
-        user_data = user_data or shard_answers.has_forgettable(replica.state, clock_ms)
         tells = leaps and any(True for _ in leases.scan(replica.state, 0))
         if not (ended or idle or user_data or tells or answers_before):
             return

@@ -310,7 +310,7 @@ class Node:
 
     @property
     def state(self) -> StateReader:
-        return self.replica.state
+        return self.replica.machine.reader(self.replica.state)
 
     @property
     def revision(self) -> int:

@@ -38,6 +38,7 @@ QUICK_MUTANTS = (
     "request deduplication left out",
     "a duplicate outbox entry is applied",
     "a retry gets a new shard key",
+    "a sweep keeps its references",
 )
 """The others run nightly."""
 

@@ -126,7 +126,7 @@ class MapCommand(_message.Message):
     def __init__(self, put_cell: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., set_state: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., begin: _Optional[_Union[_cell_pb2.MoveShardsRequest, _Mapping]] = ..., abort: _Optional[int] = ..., retry: _Optional[int] = ..., commit: _Optional[int] = ..., finish: _Optional[int] = ...) -> None: ...
 
 class ShardCommand(_message.Message):
-    __slots__ = ("move", "step", "rows", "chunk", "seal")
+    __slots__ = ("move", "step", "rows", "chunk", "seal", "bodies")
     class Step(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         STEP_UNSPECIFIED: _ClassVar[ShardCommand.Step]
@@ -151,30 +151,43 @@ class ShardCommand(_message.Message):
     STEP_RELEASE: ShardCommand.Step
     STEP_CANCEL: ShardCommand.Step
     STEP_SWEEP: ShardCommand.Step
+    class Body(_message.Message):
+        __slots__ = ("body_id", "digest", "message")
+        BODY_ID_FIELD_NUMBER: _ClassVar[int]
+        DIGEST_FIELD_NUMBER: _ClassVar[int]
+        MESSAGE_FIELD_NUMBER: _ClassVar[int]
+        body_id: int
+        digest: bytes
+        message: bytes
+        def __init__(self, body_id: _Optional[int] = ..., digest: _Optional[bytes] = ..., message: _Optional[bytes] = ...) -> None: ...
     class Seal(_message.Message):
-        __slots__ = ("rows", "digest", "revision", "clock_ms", "sequence_floor")
+        __slots__ = ("rows", "digest", "revision", "clock_ms", "sequence_floor", "clean_notice_revision")
         ROWS_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         REVISION_FIELD_NUMBER: _ClassVar[int]
         CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
         SEQUENCE_FLOOR_FIELD_NUMBER: _ClassVar[int]
+        CLEAN_NOTICE_REVISION_FIELD_NUMBER: _ClassVar[int]
         rows: int
         digest: int
         revision: int
         clock_ms: int
         sequence_floor: int
-        def __init__(self, rows: _Optional[int] = ..., digest: _Optional[int] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., sequence_floor: _Optional[int] = ...) -> None: ...
+        clean_notice_revision: int
+        def __init__(self, rows: _Optional[int] = ..., digest: _Optional[int] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., sequence_floor: _Optional[int] = ..., clean_notice_revision: _Optional[int] = ...) -> None: ...
     MOVE_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
+    BODIES_FIELD_NUMBER: _ClassVar[int]
     move: _cell_pb2.ShardMove
     step: ShardCommand.Step
     rows: _containers.RepeatedCompositeFieldContainer[StateRow]
     chunk: int
     seal: ShardCommand.Seal
-    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., step: _Optional[_Union[ShardCommand.Step, str]] = ..., rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., chunk: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ...) -> None: ...
+    bodies: _containers.RepeatedCompositeFieldContainer[ShardCommand.Body]
+    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., step: _Optional[_Union[ShardCommand.Step, str]] = ..., rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., chunk: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., bodies: _Optional[_Iterable[_Union[ShardCommand.Body, _Mapping]]] = ...) -> None: ...
 
 class OutboxEntry(_message.Message):
     __slots__ = ("source", "destination", "seq", "effect")

@@ -10,6 +10,7 @@ Ownership is checked when a command is applied, so a node with a stale shard map
     commands        dispatch of the commands that nodes propose
     directory       the shard map in cell 0, which decides each move
     moves           a cell's steps of a move
+    move_digest     the digest that verifies a move's copy
     indexes         the indexes that are rebuilt as a shard's rows arrive or leave
     residue         schedules the removal of other cells' users from the files
     tracker         records the changes to a shard while it is copied

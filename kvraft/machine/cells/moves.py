@@ -5,25 +5,29 @@
 
 Each step names its attempt and is idempotent. A cell never takes part in an attempt again, nor in an earlier
 one, so a delayed command cannot create a second owner.
+
+A body that several users share belongs to the cell, not to a shard. The entries of shards that are arriving
+or have left hold references to it like any other.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import chain
 
-from kvraft.api.digest import MASK, row_hash
+from kvraft.api.digest import MASK
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import MoveRow, ShardCommand
-from kvraft.machine import shards, sweeps
+from kvraft.machine import features, shards, sweeps
 from kvraft.machine.cells import indexes, residue
 from kvraft.machine.cells.directory import refused, shards_of
+from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies
-from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.machine.work import PAGE_BYTES
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import (
     MOVE_PHASE_CLEANING,
@@ -36,6 +40,8 @@ from kvraft.v1.cell_pb2 import (
 )
 
 SWEEP_WORK_MAX = 1_000
+MISSING = "missing"
+"""The metadata of a refused import: the IDs of the bodies that it must include, separated by spaces."""
 _STATUSES = {
     MOVE_PHASE_COPYING: shards.LEAVING,
     MOVE_PHASE_FROZEN: shards.FROZEN,
@@ -43,7 +49,6 @@ _STATUSES = {
     MOVE_PHASE_VERIFIED: shards.INCOMING,
     MOVE_PHASE_CLEANING: shards.CLEANING,
 }
-_ENTRY_TAGS = (b"e", b"l", b"v")
 
 
 def _key(move: ShardMove) -> bytes:
@@ -68,17 +73,6 @@ def has_begun(state: StateReader, move: ShardMove) -> bool:
     return any(int.from_bytes(last) >= move.move_id for last in last_moves)
 
 
-def shared_entry(row_key: bytes, row: bytes) -> EntryRow | None:
-    """Returns the queue entry in a row, if its body belongs to the cell and so cannot move."""
-    if not row_key.startswith(shards.OWNERS) or row_key[3] != keys.RowKind.USER:
-        return None
-    rest = row_key[len(keys.owner_prefix(row_key)) :]
-    if not rest.startswith(b"q") or rest.partition(b"\0")[2][:1] not in _ENTRY_TAGS:
-        return None
-    entry = EntryRow.decode(row)
-    return entry if entry.body_id and not entry.body_owner else None
-
-
 def apply(space: UserSpace, command: ShardCommand) -> Failed | None:
     """Applies a step, or returns why it is refused."""
     row = find(space.state, command.move)
@@ -86,15 +80,20 @@ def apply(space: UserSpace, command: ShardCommand) -> Failed | None:
         # Replicated time never goes back for a shard, and never jumps ahead for the others.
         cause = f"this cell's clock is {lag_ms} ms behind the source's"
         return Failed(Reason.CELL_CHANGE_REFUSED, metadata=(("cause", cause), ("behind", str(lag_ms))))
+    outcome: str | Failed
     if command.step in (ShardCommand.STEP_OPEN, ShardCommand.STEP_LEAVE):
-        cause = _begin(space, command) if row is None else ""
+        outcome = _begin(space, command) if row is None else ""
     elif row is not None and (step := _STEPS.get((command.step, row.phase))):
-        cause = step(space, row, command)
+        outcome = step(space, row, command)
     else:
         phase = 0 if row is None else row.phase
         is_repeated = (command.step, phase) in _REPEATED and has_begun(space.state, command.move)
-        cause = "" if is_repeated else f"attempt {command.move.move_id} is not ready for step {command.step}"
-    return refused(cause) if cause else None
+        outcome = (
+            "" if is_repeated else f"attempt {command.move.move_id} is not ready for step {command.step}"
+        )
+    if isinstance(outcome, Failed):
+        return outcome
+    return refused(outcome) if outcome else None
 
 
 def _set_status(space: UserSpace, move: ShardMove, status: int) -> None:
@@ -145,7 +144,7 @@ def _localize(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
         return "a row belongs to another shard"
     for each in command.rows:
         stored = space.get(each.key)
-        if stored is not None and (entry := shared_entry(each.key, stored)) is not None:
+        if stored is not None and (entry := bodies.shared_entry(each.key, stored)) is not None:
             entry.message = bodies.read_encoded(space.state, "", entry.body_id)
             bodies.release(space, "", entry.body_id)
             entry.body_id = 0
@@ -153,21 +152,61 @@ def _localize(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
     return ""
 
 
-def _import(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
+def _import(space: UserSpace, row: MoveRow, command: ShardCommand) -> str | Failed:
     if command.chunk <= row.chunks:
         return ""
     if command.chunk > row.chunks + 1 or not _is_within(row, command):
         return f"chunk {command.chunk} does not follow chunk {row.chunks}, or has a row of another shard"
-    digest, count = row.digest, row.rows
+    body_ids = _share_bodies(space, command)
+    if isinstance(body_ids, Failed):
+        return body_ids
+    digest, released = MoveDigest(), []
     for each in command.rows:
         previous, value = space.get(each.key), each.value if each.HasField("value") else None
+        if value and (entry := bodies.shared_entry(each.key, value)):
+            entry.body_id = body_ids[entry.body_id]
+            value = entry.encode()
+        if previous and (entry := bodies.shared_entry(each.key, previous)):
+            released.append(entry.body_id)
         indexes.write(space, each.key, value, previous)
-        if previous is not None:
-            digest, count = digest - row_hash(each.key, previous), count - 1
-        if value is not None:
-            digest, count = digest + row_hash(each.key, value), count + 1
-    row.chunks, row.digest, row.rows = command.chunk, digest & MASK, count
+        digest.replace(each.key, value, previous)
+    change = digest.total(lambda body_id: body_hash(_read_body(space, body_id)))
+    for body_id in released:
+        bodies.release(space, "", body_id)
+    row.chunks, row.digest, row.rows = command.chunk, (row.digest + change) & MASK, row.rows + digest.rows
     return _store(space, row, row.phase)
+
+
+def _read_body(space: UserSpace, body_id: int) -> bytes:
+    message = bodies.read_encoded(space.state, "", body_id)
+    space.looked_at += len(message) // PAGE_BYTES
+    return message
+
+
+def _share_bodies(space: UserSpace, command: ShardCommand) -> dict[int, int] | Failed:
+    """Adds the references of a chunk's entries, and returns this cell's body IDs by the source's."""
+    entries = [
+        entry for each in command.rows if each.value and (entry := bodies.shared_entry(each.key, each.value))
+    ]
+    references = Counter(entry.body_id for entry in entries)
+    revisions = {entry.body_id: entry.revision for entry in entries}
+    if references and space.level < features.MOVED_BODIES:
+        return refused(f"shared bodies cannot move at feature level {space.level}")
+    if sorted(references) != sorted(body.body_id for body in command.bodies):
+        return refused(f"chunk {command.chunk} does not list the bodies of its entries")
+    found = {
+        body.body_id: bodies.find(space.state, body.digest, revisions[body.body_id])
+        for body in command.bodies
+    }
+    if missing := [str(body.body_id) for body in command.bodies if not (found[body.body_id] or body.message)]:
+        metadata = ("cause", f"chunk {command.chunk} lacks bodies"), (MISSING, " ".join(missing))
+        return Failed(Reason.CELL_CHANGE_REFUSED, metadata=metadata)
+    for body in command.bodies:
+        if found[body.body_id]:
+            bodies.retain(space, found[body.body_id], references[body.body_id])
+        else:
+            found[body.body_id] = bodies.add(space, "", body.message, references[body.body_id])
+    return found
 
 
 def _freeze(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
@@ -187,7 +226,9 @@ def _verify(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
 
 def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     space.advance_to(row.seal.revision + 1)
-    residue.note(space)  # the imported rows and answers may be of a user whom the source has just erased
+    is_clean = space.level >= features.MOVES_WITHOUT_REWRITE and row.seal.HasField("clean_notice_revision")
+    if not is_clean or residue.notice(space.state).revision > row.seal.clean_notice_revision:
+        residue.note(space)  # the imported rows and answers may be of a user who has just been erased
     floor = space.get(shards.SEQUENCE_FLOOR)
     if row.seal.sequence_floor > int.from_bytes(floor or b""):
         space.put(shards.SEQUENCE_FLOOR, row.seal.sequence_floor.to_bytes(8), floor)
@@ -206,16 +247,22 @@ def _sweep(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     ranges = [each for each in shards.ranges(space.state, shards_of(row.move)) if each[1] > row.sweep_key]
     rows = chain.from_iterable(space.state.scan(max(start, row.sweep_key), end) for start, end in ranges)
     doomed, work = sweeps.take(rows, SWEEP_WORK_MAX)
+    body_work = 0
     for row_key, stored in doomed:
+        row.sweep_key = row_key
         indexes.write(space, row_key, None, stored)
-    if work >= SWEEP_WORK_MAX:
-        row.sweep_key = doomed[-1][0]
+        if entry := bodies.shared_entry(row_key, stored):
+            bodies.release(space, "", entry.body_id)
+            body_work += entry.size_bytes // PAGE_BYTES
+        if body_work >= SWEEP_WORK_MAX:
+            break
+    if max(work, body_work) >= SWEEP_WORK_MAX:
         return _store(space, row, row.phase)
     residue.note(space)  # these users may be erased in their new cell
     return _end(space, row, shards.ABSENT)
 
 
-_STEPS: dict[tuple[int, int], Callable[[UserSpace, MoveRow, ShardCommand], str]] = {
+_STEPS: dict[tuple[int, int], Callable[[UserSpace, MoveRow, ShardCommand], str | Failed]] = {
     (ShardCommand.STEP_LOCALIZE, MOVE_PHASE_COPYING): _localize,
     (ShardCommand.STEP_LOCALIZE, MOVE_PHASE_FROZEN): _localize,
     (ShardCommand.STEP_FREEZE, MOVE_PHASE_COPYING): _freeze,

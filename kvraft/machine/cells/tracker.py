@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kvraft.api.digest import row_change, row_hash
+from kvraft.machine.cells.move_digest import MoveDigest
 from kvraft.machine.shards import of_row
 from kvraft.storage.interfaces import StateTransaction
 
@@ -12,15 +12,15 @@ from kvraft.storage.interfaces import StateTransaction
 class Tracker:
     """Passes every read and write on to the state."""
 
-    __slots__ = ("_shards", "changed", "digest", "rows", "state")
+    __slots__ = ("_shards", "changed", "digest", "state")
 
     def __init__(self, state: StateTransaction, shards: range) -> None:
         self.state = state
         self._shards = shards
         self.changed: dict[bytes, None] = {}
         """The keys written since this was last replaced."""
-        self.digest = self.rows = 0
-        """The change in the sum of the shards' row hashes, and in their number of rows."""
+        self.digest = MoveDigest()
+        """The change in the shards' digest."""
 
     def get(self, key: bytes) -> bytes | None:
         return self.state.get(key)
@@ -34,15 +34,13 @@ class Tracker:
         self.state.put(key, value, previous)
         if self._is_tracked(key):
             self.changed[key] = None
-            self.digest += row_change(key, value, previous)
-            self.rows += previous is None
+            self.digest.replace(key, value, previous)
 
     def delete(self, key: bytes, previous: bytes) -> None:
         self.state.delete(key, previous)
         if self._is_tracked(key):
             self.changed[key] = None
-            self.digest -= row_hash(key, previous)
-            self.rows -= 1
+            self.digest.replace(key, None, previous)
 
     def _is_tracked(self, key: bytes) -> bool:
         shard = of_row(key)

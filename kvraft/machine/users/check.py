@@ -40,7 +40,7 @@ class StateCheck(Report):
     def __init__(self, state: StateReader) -> None:
         super().__init__(shards.served(state, shards.COMPLETE), is_sharded=shards.cell(state) is not None)
         self._media = media_check.MediaCheck(self)
-        self._rows = self._check()
+        self._rows = self._check(state)
         self.checked_rows = 0
         self.progress = 0.0
         """The approximate fraction done."""
@@ -51,9 +51,9 @@ class StateCheck(Report):
         self.checked_rows += count
         return count > 0
 
-    def _check(self) -> Iterator[None]:
+    def _check(self, unfiltered: StateReader) -> Iterator[None]:
         yield from self._owned()
-        yield from queue_check.check_shared_bodies(self)
+        yield from queue_check.check_shared_bodies(self, shards.incomplete_rows(unfiltered))
         self.progress = 0.95
         yield from account_check.check_lease_slots(self)
         yield from self._readable(keys.SENT, deduplication.check_row, "deduplication records")

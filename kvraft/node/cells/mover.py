@@ -4,28 +4,37 @@ The source copies a snapshot, then the rows that changed in the meantime, then f
 the rest. The destination verifies the digest, and cell 0 commits. The changed keys are kept in memory only,
 so an attempt that loses its driver is restarted under a new ID. Every other step follows from the cell's rows
 and the map, and any later leader completes it.
+
+A chunk names the shared bodies of its entries by their digests, and is sent again with those that the
+destination lacks. Each body therefore enters the destination's log once.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from itertools import chain
 
-from kvraft.api.digest import MASK, row_hash
+from kvraft.api.digest import MASK
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, MoveRow, ShardCommand, StateRow
-from kvraft.machine import shards
-from kvraft.machine.cells import directory, moves
+from kvraft.machine import features, shards
+from kvraft.machine.cells import directory, moves, residue
+from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users.queues import sequences
+from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
+from kvraft.node.erasures import cleanable_revision
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_VERIFIED, ShardMove
 
 CHUNK_ROWS, CHUNK_BYTES = 500, 256 << 10
+CHUNK_BODY_BYTES = 512 << 10
+"""Of the shared bodies that a chunk refers to, which the destination may need or has to hash."""
 FREEZE_ROWS_MAX = 500
 """The shards are frozen once a round leaves at most this many changed rows, or after `ROUNDS_MAX` rounds."""
 ROUNDS_MAX = 10
@@ -103,19 +112,17 @@ async def clean_up(host: Host) -> bool:
 async def _attempt(host: Host, move: ShardMove) -> None:
     try:
         await apply(host, move.destination, _step(move, ShardCommand.STEP_OPEN))
+        level = min([(await host.describe(each)).feature_level for each in (move.source, move.destination)])
     except RequestError:
         # Another move of this cell may have a healthy destination, and this one may have ended there.
         await apply(host, 0, CellCommand(change_map={"retry": move.move_id}))
         raise
     await apply(host, host.cell_id, _step(move, ShardCommand.STEP_LEAVE))
     view, tracker = await host.track(directory.shards_of(move))
-    copy = _Copy(host, move, tracker)
+    copy = _Copy(host, move, tracker, level)
     try:
         with closing(view):
-            generation = max(0, read_memory(view)[1] // REMEMBERED_MS - 1)
-            ranges = shards.ranges(view, directory.shards_of(move), generation)
-            copy.seal.sequence_floor = sequences.cell_floor(view)
-            await copy.send(copy.counted(chain.from_iterable(view.scan(*each) for each in ranges)))
+            await copy.send_snapshot(view)
         await copy.catch_up()
         frozen_s = host.now_s()
         await copy.freeze(frozen_s + FREEZE_S_MAX)
@@ -129,54 +136,104 @@ async def _attempt(host: Host, move: ShardMove) -> None:
         await apply(host, 0, CellCommand(change_map={"finish": move.move_id}))
 
 
+class _Chunk:
+    """The rows of one import."""
+
+    def __init__(self) -> None:
+        self.rows: list[StateRow] = []
+        self.localized: list[StateRow] = []
+        """The entries that the source localizes instead."""
+        self.bodies: dict[int, bytes] = {}
+        self.size_bytes = self.body_bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        return (
+            len(self.rows) + len(self.localized) == CHUNK_ROWS
+            or self.size_bytes >= CHUNK_BYTES
+            or self.body_bytes >= CHUNK_BODY_BYTES
+        )
+
+
 class _Copy:
     """The transfer of one attempt. Every method raises RequestError."""
 
-    def __init__(self, host: Host, move: ShardMove, tracker: Tracker) -> None:
+    def __init__(self, host: Host, move: ShardMove, tracker: Tracker, level: int) -> None:
+        """`level` is the lower feature level of the two cells."""
         self._host = host
         self._move = move
         self._tracker = tracker
-        self._chunks = self._digest = 0
-        self.seal = ShardCommand.Seal()
+        self._level = level
+        self._chunks = 0
+        self._seal = ShardCommand.Seal()
+        self._body_hashes = defaultdict[int, int](int)
+        """Of the bodies that were sent. Those of localized entries cancel out of the digest."""
+        self._clean_at = 0
+        """The snapshot's revision, if it has nothing left of an erased user."""
 
-    def counted(self, rows: Iterable[tuple[bytes, bytes]]) -> Iterator[_Row]:
-        """Adds the rows of the snapshot to the digest."""
-        for key, row in rows:
-            self._digest += row_hash(key, row)
-            self.seal.rows += 1
-            yield key, row
+    async def send_snapshot(self, view: StateReader) -> None:
+        """Sends the rows as they were when the tracker began."""
+        revision, clock_ms = read_memory(view)
+        if self._level >= features.MOVES_WITHOUT_REWRITE and cleanable_revision(view, revision) == revision:
+            self._clean_at = revision
+        generation = max(0, clock_ms // REMEMBERED_MS - 1)
+        ranges = shards.ranges(view, directory.shards_of(self._move), generation)
+        digest, seal = MoveDigest(), self._seal
+        await self._send(view, _counted(chain.from_iterable(view.scan(*each) for each in ranges), digest))
+        seal.rows, seal.digest = digest.rows, digest.total(self._body_hashes.__getitem__)
+        seal.sequence_floor = sequences.cell_floor(view)
 
-    async def send(self, rows: Iterable[_Row]) -> None:
-        """Imports rows. An entry with a shared body is localized instead, and so comes again as changed."""
-        chunk: list[StateRow] = []
-        shared: list[StateRow] = []
-        size_bytes = 0
+    async def _send(self, view: StateReader, rows: Iterable[_Row]) -> None:
+        chunk = _Chunk()
         for key, row in rows:
-            if row is not None and (entry := moves.shared_entry(key, row)) is not None:
-                shared.append(StateRow(key=key))
-                size_bytes += entry.size_bytes
+            entry = bodies.shared_entry(key, row) if row else None
+            if entry and self._level < features.MOVED_BODIES:
+                chunk.localized.append(StateRow(key=key))  # it then comes again as changed
+                chunk.size_bytes += entry.size_bytes
             else:
-                chunk.append(StateRow(key=key, value=row))
-                size_bytes += len(key) + len(row or b"")
-            if len(chunk) + len(shared) == CHUNK_ROWS or size_bytes >= CHUNK_BYTES:
-                await self._flush(chunk, shared)
-                chunk, shared, size_bytes = [], [], 0
-        await self._flush(chunk, shared)
+                chunk.rows.append(StateRow(key=key, value=row))
+                chunk.size_bytes += len(key) + len(row or b"")
+                if entry and entry.body_id not in chunk.bodies:
+                    message = chunk.bodies[entry.body_id] = bodies.read_encoded(view, "", entry.body_id)
+                    chunk.body_bytes += len(message)
+                    self._body_hashes[entry.body_id] = body_hash(message)
+            if chunk.is_full:
+                await self._flush(chunk)
+                chunk = _Chunk()
+        await self._flush(chunk)
 
-    async def _flush(self, chunk: list[StateRow], shared: list[StateRow]) -> None:
-        host, move = self._host, self._move
-        if shared:
-            await apply(host, host.cell_id, _step(move, ShardCommand.STEP_LOCALIZE, rows=shared))
-        if chunk:
-            self._chunks += 1
+    async def _flush(self, chunk: _Chunk) -> None:
+        host = self._host
+        if chunk.localized:
             await apply(
-                host, move.destination, _step(move, ShardCommand.STEP_IMPORT, rows=chunk, chunk=self._chunks)
+                host, host.cell_id, _step(self._move, ShardCommand.STEP_LOCALIZE, rows=chunk.localized)
             )
+        if chunk.rows:
+            self._chunks += 1
+            await self._import(chunk)
+
+    async def _import(self, chunk: _Chunk) -> None:
+        command = _step(self._move, ShardCommand.STEP_IMPORT, rows=chunk.rows, chunk=self._chunks)
+        omitted = {
+            body_id: command.shard.bodies.add(body_id=body_id, digest=bodies.digest(message))
+            for body_id, message in chunk.bodies.items()
+        }
+        while True:
+            try:
+                await apply(self._host, self._move.destination, command)
+            except RequestError as error:
+                if moves.MISSING not in error.metadata:
+                    raise
+                # The destination may delete another body before the retry, but never one that is included.
+                for body_id in map(int, error.metadata[moves.MISSING].split()):
+                    omitted.pop(body_id).message = chunk.bodies[body_id]
+            else:
+                return
 
     async def _send_changes(self) -> None:
         changed, self._tracker.changed = self._tracker.changed, {}
         with closing(await self._host.moment()) as view:
-            await self.send((key, view.get(key)) for key in changed)
+            await self._send(view, ((key, view.get(key)) for key in changed))
 
     async def catch_up(self) -> None:
         """Sends the changes until few are left, and checks that the freeze can be short."""
@@ -198,12 +255,15 @@ class _Copy:
 
     async def freeze(self, deadline_s: float) -> None:
         """Freezes the shards, sends the last changes and has the destination verify its copy."""
-        host, seal, tracker = self._host, self.seal, self._tracker
+        host, seal, tracker = self._host, self._seal, self._tracker
         await apply(host, host.cell_id, _step(self._move, ShardCommand.STEP_FREEZE))
         while tracker.changed:
             await self._send_changes()
         seal.revision, seal.clock_ms = read_memory(host.state)
-        seal.rows, seal.digest = seal.rows + tracker.rows, (self._digest + tracker.digest) & MASK
+        if self._clean_at > residue.latest(host.state)[0]:
+            seal.clean_notice_revision = residue.notice(host.state).revision
+        seal.rows += tracker.digest.rows
+        seal.digest = (seal.digest + tracker.digest.total(self._body_hashes.__getitem__)) & MASK
         while True:
             try:
                 await apply(
@@ -215,3 +275,9 @@ class _Copy:
                 await host.wait(int(error.metadata["behind"]) / 1_000)
             else:
                 return
+
+
+def _counted(rows: Iterable[tuple[bytes, bytes]], digest: MoveDigest) -> Iterator[_Row]:
+    for key, row in rows:
+        digest.replace(key, row, None)
+        yield key, row

@@ -417,7 +417,7 @@ METRICS: tuple[Metric[Seen], ...] = (
         GAUGE,
         "kvraft_timers_overdue_seconds",
         "Delay of the oldest overdue timer, such as a push lease or history retention; 0 if none is overdue.",
-        lambda seen: _seconds_since(seen, timers.first_due_ms(seen.node.state)),
+        lambda seen: _seconds_since(seen, timers.first_due_ms(seen.node.state, seen.node.time_ms())),
     ),
     Metric(
         GAUGE,

@@ -14,6 +14,7 @@ from kvraft.machine.cells import commands, copies, directory, inbox, indexes, mo
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.core import outbox, timers
+from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import leading, mover, parts, remote_rows, router
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch
@@ -51,7 +52,7 @@ def _mutant(name: str, *edits: Callable[[pytest.MonkeyPatch], None]) -> Mutant:
 def _not_copied(condition: str) -> tuple[Callable[[pytest.MonkeyPatch], None], ...]:
     """Leaves rows out of both the copy and its digest."""
     return (
-        _edit(mover._Copy.counted, "self._digest +=", f"if {condition}: continue\n        self._digest +="),
+        _edit(mover._counted, "digest.replace(", f"if {condition}: continue\n        digest.replace("),
         _edit(Tracker._is_tracked, "return shard is", f"return not ({condition}) and shard is"),
     )
 
@@ -107,7 +108,11 @@ MUTANTS = (
     ),
     _mutant(
         "a repeated chunk is imported again, without a digest check",
-        _edit(moves._import, 'return ""', "command = ShardCommand(rows=command.rows, chunk=row.chunks)"),
+        _edit(
+            moves._import,
+            'return ""',
+            "command = ShardCommand(rows=command.rows, bodies=command.bodies, chunk=row.chunks)",
+        ),
         _NO_DIGEST,
     ),
     _mutant("a change during the copy not noted", _edit(Tracker.put, "self._is_tracked(key)", "False")),
@@ -142,7 +147,7 @@ MUTANTS = (
             moves.apply,
             "if command.step in (",
             "if row is None and command.step == ShardCommand.STEP_SWEEP:\n"
-            "        cause, ranges = '', shards.ranges(space.state, shards_of(command.move))\n"
+            "        outcome, ranges = '', shards.ranges(space.state, shards_of(command.move))\n"
             "        for key, stored in [each for bounds in ranges for each in space.state.scan(*bounds)]:\n"
             "            indexes.write(space, key, None, stored)\n"
             "    elif command.step in (",
@@ -169,9 +174,7 @@ MUTANTS = (
             "    users = self._users(space)",
         ),
     ),
-    _mutant(
-        "timers of unserved shards fire", _edit(timers.fire, "shards.served(space.state)", "space.state")
-    ),
+    _mutant("timers of unserved shards fire", _edit(timers._due, "shards.served(state)", "state")),
     _mutant(
         "sessions of unserved shards end",
         _edit(commands.sessions.of_lease, "placement.served(state)", "state"),
@@ -239,7 +242,24 @@ MUTANTS = (
     ),
     _mutant(
         "a shared body stays behind",
-        _edit(moves.shared_entry, "entry.body_id and not entry.body_owner", "False"),
+        _edit(bodies.shared_entry, "entry.body_id and not entry.body_owner", "False"),
+    ),
+    _mutant(
+        "a sweep keeps its references", _edit(moves._sweep, 'bodies.release(space, "", entry.body_id)', "")
+    ),
+    _mutant("a replaced entry keeps its reference", _edit(moves._import, "in released:", "in ():")),
+    _mutant(
+        "a body that is already there gets one reference",
+        _edit(moves._share_bodies, "found[body.body_id], references[body.body_id]", "found[body.body_id], 1"),
+    ),
+    _mutant(
+        "an entry keeps the source's body ID",
+        _edit(moves._import, "entry.body_id = body_ids[entry.body_id]", "pass"),
+    ),
+    _mutant(
+        "a body changes on its way, without a digest check",
+        _edit(mover._Copy._import, "= chunk.bodies[body_id]", '= chunk.bodies[body_id] + b"\\xf8\\x07\\x01"'),
+        _NO_DIGEST,
     ),
     _mutant(
         "a hold does not pause the outbox",
@@ -248,7 +268,7 @@ MUTANTS = (
     _mutant(
         "the last shard's rows are not found",
         _edit(
-            shards.ranges,
+            shards.range_of,
             "prefix_end(prefix) if shards.stop",
             "prefix + first_slot(SHARDS - 1) if shards.stop",
         ),

@@ -7,6 +7,7 @@ from contextlib import suppress
 from types import SimpleNamespace
 
 from kvraft.api.errors import RequestError
+from kvraft.internal.v1.cell_pb2 import ShardCommand
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, moves
 from kvraft.rpc.cell_service import CellServicer
@@ -15,6 +16,8 @@ from tests.sim.cells.cluster import Cell, Node, World
 from tests.sim.cells.workload import USED_SHARDS
 
 _HEADERS = SimpleNamespace(at=lambda _: None)
+_REPEATED_S = {ShardCommand.STEP_IMPORT: 0.3, ShardCommand.STEP_SWEEP: 4.0}
+"""How late a step may be repeated: a chunk within its attempt, and a sweep after the shards have returned."""
 
 
 class Nemesis:
@@ -52,6 +55,10 @@ class Nemesis:
         if is_step and self._chance.random() < self._step_rate:
             victim = self._chance.choice((cell, self._world.cells[parts[0].cell.shard.move.source]))
             self._world.loop.call_later(self._chance.uniform(0, 0.02), self.change_leader, victim)
+        if is_step and (late_s := _REPEATED_S.get(parts[0].cell.shard.step)) and self._chance.random() < 0.15:
+            self._world.note("step repeated")
+            delay_s = self._chance.uniform(0, late_s)
+            self._world.loop.call_later(delay_s, cell.commit, command.SerializeToString())
 
     def write(self, *_: object) -> None:
         """Rows do not influence the faults."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 
 from kvraft.api.limits import REMEMBERED_MS
@@ -9,7 +10,8 @@ from kvraft.api.shards import SLOTS_PER_SHARD
 from kvraft.internal.v1.cell_pb2 import ShardCommand
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, inbox, moves
-from kvraft.machine.users.core import outbox
+from kvraft.machine.users.core import keys, outbox
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1.cell_pb2 import ShardMap
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.cells.workload import USED_SHARDS
@@ -17,6 +19,7 @@ from tests.sim.history import Violation
 
 # The checker's own description of the layout: the offset of the slot, by the prefix of the key.
 _SLOT_AT = {b"\x03\x04": 6, b"\x04": 1, b"\x05": 5, b"\x06": 1}
+_ENTRY_KEY = re.compile(rb"\x04..\x01[^\0]+\0q[^\0]+\0[elv]", re.DOTALL)
 _COPYING_STEPS = (ShardCommand.STEP_IMPORT, ShardCommand.STEP_SWEEP)
 
 
@@ -25,11 +28,21 @@ def shard_of_row(key: bytes) -> int | None:
     return at and int.from_bytes(key[at : at + 2]) // SLOTS_PER_SHARD
 
 
+def _with_body(state: Rows, key: bytes, row: bytes) -> bytes:
+    """Returns a row with the content of its shared body instead of the ID, which differs between cells."""
+    if not _ENTRY_KEY.match(key) or not (entry := EntryRow.decode(row)).body_id or entry.body_owner:
+        return row
+    entry.body_id, entry.message = 0, state.get(keys.body_key("", entry.body_id))
+    if entry.message is None:
+        raise Violation(f"2: the body of entry {key!r} is missing")
+    return entry.encode()
+
+
 def _live_rows(state: Rows, shard: int, clock_ms: int) -> dict[bytes, bytes]:
     """Returns the rows of a shard, without deduplication records that no longer count."""
     oldest = clock_ms // REMEMBERED_MS - 1
     return {
-        key: row
+        key: _with_body(state, key, row)
         for key, row in state.scan(b"\x03\x04", b"\x07")
         if shard_of_row(key) == shard
         and (key[0] in (4, 6) or int.from_bytes(key[1 + (key[0] == 3) :][:4]) >= oldest)

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvraft.machine import gaps
 from kvraft.machine.cells import moves
 from kvraft.machine.users.core import outbox
 from kvraft.machine.users.history import retention
@@ -72,6 +73,7 @@ def _shrink_limits(world: World, patch: pytest.MonkeyPatch, *, has_small_outbox:
     """Makes a short run need several chunks, rounds, sweeps and batches."""
     chance = world.chance
     patch.setattr(mover, "CHUNK_ROWS", chance.choice((25, 100)))
+    patch.setattr(gaps, "GAP_ROWS_MIN", 1)
     patch.setattr(mover, "FREEZE_ROWS_MAX", chance.choice((2, 50)))
     patch.setattr(moves, "SWEEP_WORK_MAX", chance.choice((40, 1_000)))
     patch.setattr(courier, "ENTRIES_MAX", chance.choice((4, 1_000)))

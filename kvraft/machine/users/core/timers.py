@@ -62,24 +62,26 @@ def delete(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
     space.delete(key(due_ms, kind, row_key), b"")
 
 
-def first_due_ms(state: StateReader) -> int | None:
-    """Returns the earliest deadline, if there is a timer."""
-    for timer, _ in shards.served(state).scan(*ALL):
+def _due(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
+    return shards.served(state).scan(_SPACE, _SPACE + (clock_ms + 1).to_bytes(8))
+
+
+def first_due_ms(state: StateReader, clock_ms: int) -> int | None:
+    """Returns the earliest deadline that has passed, if any."""
+    for timer, _ in _due(state, clock_ms):
         return parts(timer)[0]
     return None
 
 
 def has_due(state: StateReader, clock_ms: int) -> bool:
     """Returns whether a deadline has passed."""
-    due_ms = first_due_ms(state)
-    return due_ms is not None and due_ms <= clock_ms
+    return first_due_ms(state, clock_ms) is not None
 
 
 def fire(space: UserSpace) -> Iterator[int]:
     """Fires the timers that are due, earliest first, in steps (`registry.Steps`)."""
     work_max = space.work + WORK_MAX
-    end = _SPACE + (space.clock_ms + 1).to_bytes(8)
-    for timer, row in list(islice(shards.served(space.state).scan(_SPACE, end), _TIMERS_MAX)):
+    for timer, row in list(islice(_due(space.state, space.clock_ms), _TIMERS_MAX)):
         if space.work >= work_max:
             return
         if space.get(timer) is not None:  # an earlier handler may have cancelled it

@@ -1,47 +1,102 @@
-"""Bodies of messages that several queues share, so that a message to a group is stored once.
+"""Message bodies that several queues share, so that a group message is stored once.
 
-What the queues of one user share lies beside that user; what several users share belongs to none of them, and
-its owner is empty. A body is written once and never again: how many queues share it is a small row beside it,
-which changes with each of them that lets go of it. With the last one both rows are gone.
+A body that the queues of one user share is stored with that user. One that several users share belongs to the
+cell, and its owner is empty. A body never changes. Its reference count is a separate row, and both rows are
+deleted with the last reference.
+
+In a sharded cluster, the same message reaches a cell once for each shard, by a move or through the outbox.
+The ID of a cell's body is therefore derived from its content, and a body that is already there is reused.
 """
 
 from __future__ import annotations
 
 import struct
+from hashlib import sha256
 
+from kvraft.machine import features
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 _REFERENCES = struct.Struct(">I")
 _ID_MAX = (1 << 64) - 1
+_ENTRY_TAGS = (b"e", b"l", b"v")
 
 
 def add(space: UserSpace, owner: str, message: bytes, references: int) -> int:
-    """Writes a body that so many entries refer to; its id."""
-    body_id = space.new_body_id()
-    if body_id > _ID_MAX:
-        # The revisions of a restored cluster do not fit, and a truncated ID may be in use.
-        body_id = body_id % _ID_MAX + 1
-        while space.get(keys.body_references_key(keys.body_key(owner, body_id))) is not None:
-            body_id = body_id % _ID_MAX + 1
+    """Stores a body with this many references, or adds them to an equal body of the cell. Returns its ID."""
+    if owner or space.shards is None or space.level < features.MOVED_BODIES:
+        body_id = _next_id(space, owner)
+    else:
+        body_id, exists = _probe(space.state, digest(message))
+        if exists:
+            retain(space, body_id, references)
+            return body_id
     body_key = keys.body_key(owner, body_id)
     space.put(body_key, message, None)
     space.put(keys.body_references_key(body_key), _REFERENCES.pack(references), None)
     return body_id
 
 
+def _next_id(space: UserSpace, owner: str) -> int:
+    body_id = space.new_body_id()
+    if body_id > _ID_MAX:
+        # The revisions of a restored cluster do not fit, and a truncated ID may be in use.
+        body_id = body_id % _ID_MAX + 1
+        while space.get(keys.body_references_key(keys.body_key(owner, body_id))) is not None:
+            body_id = body_id % _ID_MAX + 1
+    return body_id
+
+
+def digest(message: bytes) -> bytes:
+    """Returns what identifies a body in every cell. Users must not be able to craft collisions."""
+    return sha256(message).digest()
+
+
+def _first_id(wanted: bytes) -> int:
+    return int.from_bytes(wanted[:8]) % _ID_MAX + 1
+
+
+def _probe(state: StateReader, wanted: bytes) -> tuple[int, bool]:
+    """Returns the ID for the cell's body with this digest, and whether the body exists."""
+    body_id = _first_id(wanted)
+    while (stored := state.get(keys.body_key("", body_id))) is not None and digest(stored) != wanted:
+        body_id = body_id % _ID_MAX + 1
+    return body_id, stored is not None
+
+
+def find(state: StateReader, wanted: bytes, revision: int) -> int:
+    """Returns the ID of the cell's body with this digest, or 0. `revision` accepted the message."""
+    # If this cell accepted it before sharding or below feature level 3, the ID is `UserSpace.new_body_id`.
+    body_id = revision << 16 | 1
+    if body_id > _ID_MAX:
+        body_id = body_id % _ID_MAX + 1
+    if (stored := state.get(keys.body_key("", body_id))) is not None and digest(stored) == wanted:
+        return body_id
+    body_id, exists = _probe(state, wanted)
+    return body_id if exists else 0
+
+
 def read(state: StateReader, owner: str, body_id: int) -> message_pb2.Message:
-    """Returns the body; there are references to it."""
+    """Returns a body that has references."""
     return message_pb2.Message.FromString(read_encoded(state, owner, body_id))
 
 
 def read_encoded(state: StateReader, owner: str, body_id: int) -> bytes:
     """Returns the body as an encoded `Message`."""
     row = state.get(keys.body_key(owner, body_id))
-    assert row is not None, f"an entry refers to body {body_id}, which is not there"
+    assert row is not None, f"an entry refers to the missing body {body_id}"
     return row
+
+
+def retain(space: UserSpace, body_id: int, references: int) -> None:
+    """Adds references to a body of the cell."""
+    references_key = keys.body_references_key(keys.body_key("", body_id))
+    row = space.get(references_key)
+    assert row is not None, f"body {body_id} has no reference count"
+    space.put(references_key, _REFERENCES.pack(_REFERENCES.unpack(row)[0] + references), row)
 
 
 def release(space: UserSpace, owner: str, body_id: int) -> None:
@@ -58,3 +113,14 @@ def release(space: UserSpace, owner: str, body_id: int) -> None:
     assert body is not None, f"body {body_id} is counted, but not there"
     space.delete(body_key, body)
     space.delete(references_key, row)
+
+
+def shared_entry(row_key: bytes, row: bytes) -> EntryRow | None:
+    """Returns the queue entry in a row, if it refers to a body of the cell."""
+    if not row_key.startswith(keys.OWNED[0]) or row_key[3] != keys.RowKind.USER:
+        return None
+    rest = row_key[len(keys.owner_prefix(row_key)) :]
+    if not rest.startswith(b"q") or rest.partition(b"\0")[2][:1] not in _ENTRY_TAGS:
+        return None
+    entry = EntryRow.decode(row)
+    return entry if entry.body_id and not entry.body_owner else None

@@ -20,7 +20,7 @@ from kvraft.machine.users.core.invariants import (
     queue_subject,
     read_row,
 )
-from kvraft.machine.users.queues import push_feed, queues
+from kvraft.machine.users.queues import bodies, push_feed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import message_pb2
 
@@ -145,8 +145,14 @@ def check_body(report: Report, row_key: bytes, row: bytes) -> None:
         report.found(REFERENCE_COUNT, subject, detail)
 
 
-def check_shared_bodies(report: Report) -> Iterator[None]:
-    """Checks the bodies that several users share and reports missing ones. Call it after all queues."""
+def check_shared_bodies(report: Report, unchecked: Iterator[tuple[bytes, bytes]]) -> Iterator[None]:
+    """Checks the bodies that several users share and reports missing ones. Call it after all queues.
+
+    `unchecked` are the rows of incomplete shards, which hold references too."""
+    for row_key, row in unchecked:
+        yield
+        if entry := bodies.shared_entry(row_key, row):
+            report.references[keys.body_key("", entry.body_id)] += 1
     for row_key, row in report.state.scan(*keys.SHARED_BODIES):
         yield
         check_body(report, row_key, row)
