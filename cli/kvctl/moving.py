@@ -28,6 +28,9 @@ CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 POLL_S = 0.05
 HEALTH_S = 2.0
 """Interval between health checks."""
+SPACE_ALARMS = ("space-low", "no-space")
+SHEDDING_LEVEL = 3
+"""From this feature level on, a move needs no space in its source."""
 
 move_shards_option = click.option(
     "--shards-per-move",
@@ -84,12 +87,18 @@ class Mover:
     def __exit__(self, *_: object) -> None:
         self._stack.close()
 
-    def check_health(self) -> None:
-        """Raises Failure if a cell is unreachable or has an alarm. Does nothing if it ran recently."""
+    def check_health(self, shard_map: ShardMap, moves: Sequence[PlannedMove]) -> None:
+        """Raises Failure if a cell is unreachable or has an alarm. Does nothing if it ran recently.
+
+        A space alarm counts only in a cell that the remaining moves may grow."""
         if self._safety.ignore_alarms or time.monotonic() - self._checked_s < HEALTH_S:
             return
-        for status in self._client.cells.list():
-            problem = f"is unreachable: {status.error}" if status.error else self._alarm(status.cell)
+        statuses = self._client.cells.list()
+        outdated = {each.cell.cell_id for each in statuses if 0 < each.feature_level < SHEDDING_LEVEL}
+        growing = _growing(shard_map, moves, outdated)
+        for status in statuses:
+            ignored = () if status.cell.cell_id in growing else SPACE_ALARMS
+            problem = f"is unreachable: {status.error}" if status.error else self._alarm(status.cell, ignored)
             if problem:
                 advice = "Resolve it, or pass --ignore-alarms"
                 self._stop(f"cell {status.cell.cell_id} {problem.rstrip('.')}. {advice}", "UNHEALTHY")
@@ -105,7 +114,7 @@ class Mover:
             while (left := _left(shard_map, destinations)) or _running(shard_map, destinations):
                 tell(total - left, f"{total - left:,} of {total:,} shards")
                 self._check_moves(shard_map, destinations, queued)
-                self.check_health()
+                self.check_health(shard_map, moves)
                 for move in _next_moves(shard_map, moves):
                     self._client.cells.move(move.first_shard, move.destination, move.shard_count)
                     self._has_changed = True
@@ -133,7 +142,7 @@ class Mover:
             if move.destination == destinations.get(move.first_shard):
                 queued.update(destinations.keys() & set(move.shards))
 
-    def _alarm(self, cell: Cell) -> str:
+    def _alarm(self, cell: Cell, ignored: Sequence[str]) -> str:
         from kvraft.client import KvraftError
 
         if cell not in self._clients:
@@ -145,9 +154,8 @@ class Mover:
                 self._unknown.add(cell.cell_id)
                 warn(f"cannot read the alarms of cell {cell.cell_id} from here ({error.reason})")
             return ""
-        return next(
-            (f"has the alarm {each.kind} on node {each.member_id}: {each.message}" for each in alarms), ""
-        )
+        alarm = next((each for each in alarms if each.kind not in ignored), None)
+        return f"has the alarm {alarm.kind} on node {alarm.member_id}: {alarm.message}" if alarm else ""
 
     def _stop(self, problem: str, reason: str) -> NoReturn:
         outcome = (
@@ -161,6 +169,16 @@ class Mover:
 
 def _left(shard_map: ShardMap, destinations: dict[int, int]) -> int:
     return sum(shard_map.owners[shard] != cell_id for shard, cell_id in destinations.items())
+
+
+def _growing(shard_map: ShardMap, moves: Sequence[PlannedMove], outdated: set[int]) -> set[int]:
+    """Returns the destinations of the remaining moves, and their sources if either cell is `outdated`."""
+    pairs = {(shard_map.owners[shard], move.destination) for move in moves for shard in move.shards}
+    growing: set[int] = set()
+    for source, destination in pairs:
+        if source != destination:
+            growing.update((source, destination) if outdated & {source, destination} else (destination,))
+    return growing
 
 
 def _running(shard_map: ShardMap, destinations: dict[int, int]) -> bool:

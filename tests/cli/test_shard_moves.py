@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
+from kvctl import moving
 from kvraft.v1 import admin_pb2, cell_pb2, cluster_pb2
 from tests.cli.served import run_at
 from tests.fakes.cell_service import FakeCells, fake_cells
@@ -41,6 +42,38 @@ def test_an_unhealthy_cluster_is_left_unchanged(
     before = cells.map.SerializeToString()
     assert reason_of(run_at(cells.endpoints, *words, "-o", "json")) == "UNHEALTHY"
     assert cells.map.SerializeToString() == before
+
+
+@pytest.mark.parametrize(
+    "words", [("shard", "apply", "plan.json"), ("shard", "move", "0", "--to=1"), ("cell", "drain", "0")]
+)
+@pytest.mark.parametrize(
+    ("alarmed", "kind", "levels", "exit_code"),
+    [
+        (0, "NO_SPACE", (3, 3), 0),
+        (0, "SPACE_LOW", (3, 3), 0),
+        (0, "DIVERGED", (3, 3), 1),
+        (0, "NO_SPACE", (2, 3), 1),
+        (1, "SPACE_LOW", (3, 3), 1),
+    ],
+)
+def test_a_space_alarm_stops_only_the_moves_that_grow_its_cell(
+    cells: FakeCells,
+    words: tuple[str, ...],
+    alarmed: int,
+    kind: str,
+    levels: tuple[int, int],
+    exit_code: int,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(moving, "POLL_S", 0)
+    with fake_cells() as other:
+        other.alarms.append(cluster_pb2.Alarm(kind=f"ALARM_KIND_{kind}", member_id=1))
+        cells.map.cells[alarmed].members[0].client_address = other.endpoints
+        cells.levels = dict(enumerate(levels))
+        result = run_at(cells.endpoints, *words)
+    assert result.exit_code == exit_code, result.output
+    assert (1 in cells.map.owners) == (exit_code == 0)
 
 
 def test_apply_stops_at_an_aborted_move_and_resumes(cells: FakeCells) -> None:

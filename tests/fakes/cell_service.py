@@ -38,6 +38,8 @@ class FakeCells(
         self.aborted: set[int] = set()
         """A move that begins with such a shard is aborted."""
         self.alarms: list[cluster_pb2.Alarm] = []
+        self.levels: dict[int, int] = {}
+        """The feature level by cell, where it is not the latest."""
         self.unreachable: set[int] = set()
         self.audit: list[admin_pb2.AuditEntry] = []
 
@@ -57,8 +59,9 @@ class FakeCells(
         for cell in self.map.cells or [cell_pb2.Cell(state=cell_pb2.CELL_STATE_OPEN)]:
             if cell.state != cell_pb2.CELL_STATE_REMOVED:
                 count = list(self.map.owners).count(cell.cell_id) if self.map.owners else SHARDS
+                level = self.levels.get(cell.cell_id, features.LATEST)
                 status = response.cells.add(
-                    cell=cell, shard_count=count, leader_id=1, revision=7, feature_level=features.LATEST
+                    cell=cell, shard_count=count, leader_id=1, revision=7, feature_level=level
                 )
                 status.error = "no leader" if cell.cell_id in self.unreachable else ""
                 for move in self.map.moves:

@@ -121,7 +121,8 @@ def drain(
             return
         if any(each.destination == cell_id for each in shard_map.moves):
             refuse(f"shards are moving to cell {cell_id}; wait for them or abort the moves", "MOVING")
-        mover.check_health()
+        if set(shard_plan.open_cells(shard_map)) - {cell_id}:  # otherwise the cluster refuses
+            mover.check_health(shard_map, shard_plan.drain(shard_map, cell_id, move_shards).moves)
         mover.run(shard_plan.drain(client.cells.drain(cell_id), cell_id, move_shards).moves)
 
 

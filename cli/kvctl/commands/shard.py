@@ -100,8 +100,8 @@ def apply(settings: Settings, *, file: Path, max_retries: int, ignore_alarms: bo
     """Run the moves of a plan and wait for them.
 
     Refuses a plan if cells or shards have changed since, other than by the plan itself. Stops with exit code
-    1 on an alarm, or if a move keeps failing or is aborted. After any interruption, the running moves finish;
-    run the command again to resume.
+    1 on an alarm, or if a move keeps failing or is aborted. A space alarm does not stop it from moving
+    shards off that cell. After any interruption, the running moves finish; run the command again to resume.
 
     \b
     kvctl shard apply plan.json
