@@ -43,10 +43,13 @@ from kvraft.gateway.metrics import METHOD
 from kvraft.proxy.backend import Caller, KnownLeader
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.problems import as_node, stopping
+from kvraft.v1.pipeline_pb2 import PipelineResponse
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
 _FOR_MEDIA = {"/kvraft.v1.MediaService/UploadMedia", "/kvraft.v1.MediaService/DownloadMedia"}
 _PIPELINE = "/kvraft.v1.PipelineService/Pipeline"
+_INTERIM = PipelineResponse(interim=True).SerializeToString()
+"""The start of every interim response."""
 _PASSED_ON = {b"traceparent"}
 """Headers that nodes read, beside the token."""
 _LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL)
@@ -128,7 +131,7 @@ class _Relay:
         self._is_pipeline = path == _PIPELINE
         self._writes = path in names_of_rpcs() and of_rpc(path).changes_state
         self._unanswered = 0
-        """Forwarded requests. Only a Pipeline has one response per request, which settles it."""
+        """Forwarded requests. Only a Pipeline has a final response for each request, which settles it."""
         self._has_started = False
         self._sending = asyncio.Lock()
         self._caller = caller
@@ -166,7 +169,7 @@ class _Relay:
         try:
             while isinstance(message := await self._call.read(), bytes):
                 await self._emit(message)
-                self._unanswered -= self._is_pipeline
+                self._unanswered -= self._is_pipeline and not message.startswith(_INTERIM)
         except grpc.aio.AioRpcError as status:
             self.is_lost = status.code() in _LOST
             return _told(status)

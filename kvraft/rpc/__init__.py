@@ -28,6 +28,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     call_group               their limits, metrics and errors
     batched_reads, batched_writes   their execution
     continuation             batches that need more than one log entry
+    interim                  early results of a batch that waits for another cell
     rules                    validation shared by all services
     *_requests               request validation and conversion to commands
     *_responses              conversion of results to responses

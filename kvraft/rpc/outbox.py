@@ -22,8 +22,8 @@ class Outbox:
 
     def __init__(self) -> None:
         self.window = asyncio.Semaphore(BATCHES_MAX)
-        """Acquired for each batch, released when its answer is sent."""
-        self._answers: deque[bytes] = deque()
+        """Acquired for each batch, to be released when its final answer is sent."""
+        self._answers: deque[tuple[bytes, bool]] = deque()
         self._ready = asyncio.Event()
         self._room = asyncio.Event()
         self._room.set()
@@ -35,8 +35,8 @@ class Outbox:
         while not self._room.is_set():
             await self._room.wait()
 
-    def put(self, answer: bytes) -> None:
-        self._answers.append(answer)
+    def put(self, answer: bytes, *, is_final: bool = True) -> None:
+        self._answers.append((answer, is_final))
         self._unsent_bytes += len(answer)
         if self._unsent_bytes >= ANSWER_BYTES:
             self._room.clear()
@@ -47,7 +47,6 @@ class Outbox:
         self._unsent_bytes -= len(answer)
         if self._unsent_bytes < ANSWER_BYTES:
             self._room.set()
-        self.window.release()
 
     def close(self) -> None:
         """Ends the stream of answers behind what was put."""
@@ -61,8 +60,8 @@ class Outbox:
     def __aiter__(self) -> Outbox:
         return self
 
-    async def __anext__(self) -> bytes:
-        """Returns the next answer to send."""
+    async def __anext__(self) -> tuple[bytes, bool]:
+        """Returns the next answer to send, and whether it ends its batch."""
         while not self._answers:
             if self._is_closed:
                 raise StopAsyncIteration

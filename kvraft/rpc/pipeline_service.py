@@ -17,6 +17,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import keys
 from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult
+from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.serving import Serving
 from kvraft.rpc import batch_call, pipeline_requests
 from kvraft.rpc.calls import CALL
@@ -26,6 +27,7 @@ from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.freshness import until_fresh
 from kvraft.rpc.gate import Gate
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.interim import InterimResponses
 from kvraft.rpc.logout import wait_for_reissue
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.outbox import Outbox
@@ -54,9 +56,12 @@ class PipelineServicer:
         reader = asyncio.create_task(self._serve(requests, outbox))
         reader.add_done_callback(lambda _: outbox.close())
         try:
-            async for answer in outbox:
+            async for answer, is_final in outbox:
                 await send_held(context, answer, self._reader_timeout_s)
                 outbox.sent(answer)
+                if not is_final:
+                    continue
+                outbox.window.release()
                 call.in_flight -= 1
                 if call.lapse is not None and not call.in_flight:
                     raise call.lapse_error()
@@ -70,18 +75,20 @@ class PipelineServicer:
         """Serves a stream until the client asks for nothing more and everything is answered. Raises
         RequestError for what is no request; what came before it is answered all the same."""
         failure: RequestError | None = None
+        order = Order()
         async with asyncio.TaskGroup() as under_way:
             try:
                 async for request in requests:
                     await outbox.window.acquire()
                     CALL.get().in_flight += 1
-                    under_way.create_task(self._answer(request, outbox))
+                    under_way.create_task(self._answer(request, outbox, order))
             except RequestError as error:
                 failure = error
         if failure is not None:
             raise failure
 
-    async def _answer(self, request: pipeline_pb2.PipelineRequest, outbox: Outbox) -> None:
+    async def _answer(self, request: pipeline_pb2.PipelineRequest, outbox: Outbox, order: Order) -> None:
+        interim = None
         response = pipeline_pb2.PipelineResponse(tag=request.tag)
         call, kind = CALL.get(), request.WhichOneof("batch")
         meter, outcome = call.meters.calls[f"Pipeline.{kind}"], GIVEN_UP
@@ -91,7 +98,11 @@ class PipelineServicer:
                 case "writes":
                     call.meters.batch_commands.note(len(request.writes.commands))
                     await outbox.until_room()
-                    revision = await self._write(request.writes, response)
+                    if request.writes.allow_interim and self._node.cells.is_sharded:
+                        interim = InterimResponses(request, call, self._headers, outbox)
+                    revision = await self._write(
+                        request.writes, response, ListOptions(order, on_progress=interim)
+                    )
                 case "reads":
                     revision = await self._read(request.reads, response, outbox)
                 case _:
@@ -104,18 +115,25 @@ class PipelineServicer:
             revision = self._node.revision
         finally:
             meter.end(outcome, running)
+            if interim is not None:
+                interim.is_open = False
         response.header.CopyFrom(self._headers.at(revision))
         answer = response.SerializeToString()
         if not call.hold(len(answer)):
             answer = _not_kept(request, response, call.refusal())
         outbox.put(answer)
 
-    async def _write(self, batch: pipeline_pb2.WriteBatch, response: pipeline_pb2.PipelineResponse) -> int:
+    async def _write(
+        self, batch: pipeline_pb2.WriteBatch, response: pipeline_pb2.PipelineResponse, options: ListOptions
+    ) -> int:
         _verify_batch()
         write, freeing = pipeline_requests.write_command(batch, self._node.state)
         try:
             answer = await self._batches.write(
-                write, client_id=batch.request_id.client_id, allow_partial=batch.allow_partial
+                write,
+                client_id=batch.request_id.client_id,
+                allow_partial=batch.allow_partial,
+                options=options,
             )
         except RequestError as error:
             if error.reason is Reason.NO_SPACE:

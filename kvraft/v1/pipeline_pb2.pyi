@@ -24,14 +24,16 @@ class PipelineRequest(_message.Message):
     def __init__(self, tag: _Optional[int] = ..., writes: _Optional[_Union[WriteBatch, _Mapping]] = ..., reads: _Optional[_Union[ReadBatch, _Mapping]] = ..., trace_parents: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class WriteBatch(_message.Message):
-    __slots__ = ("request_id", "commands", "allow_partial")
+    __slots__ = ("request_id", "commands", "allow_partial", "allow_interim")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
     ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_INTERIM_FIELD_NUMBER: _ClassVar[int]
     request_id: _common_pb2.RequestId
     commands: _containers.RepeatedCompositeFieldContainer[WriteCommand]
     allow_partial: bool
-    def __init__(self, request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., commands: _Optional[_Iterable[_Union[WriteCommand, _Mapping]]] = ..., allow_partial: _Optional[bool] = ...) -> None: ...
+    allow_interim: bool
+    def __init__(self, request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., commands: _Optional[_Iterable[_Union[WriteCommand, _Mapping]]] = ..., allow_partial: _Optional[bool] = ..., allow_interim: _Optional[bool] = ...) -> None: ...
 
 class WriteCommand(_message.Message):
     __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data")
@@ -66,18 +68,22 @@ class ReadBatch(_message.Message):
     def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
 
 class PipelineResponse(_message.Message):
-    __slots__ = ("tag", "header", "results", "values", "error")
+    __slots__ = ("tag", "header", "results", "values", "error", "interim", "positions")
     TAG_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     VALUES_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    INTERIM_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
     tag: int
     header: _common_pb2.ResponseHeader
     results: _containers.RepeatedCompositeFieldContainer[WriteResult]
     values: _containers.RepeatedCompositeFieldContainer[ReadResult]
     error: PipelineError
-    def __init__(self, tag: _Optional[int] = ..., header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., results: _Optional[_Iterable[_Union[WriteResult, _Mapping]]] = ..., values: _Optional[_Iterable[_Union[ReadResult, _Mapping]]] = ..., error: _Optional[_Union[PipelineError, _Mapping]] = ...) -> None: ...
+    interim: bool
+    positions: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, tag: _Optional[int] = ..., header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., results: _Optional[_Iterable[_Union[WriteResult, _Mapping]]] = ..., values: _Optional[_Iterable[_Union[ReadResult, _Mapping]]] = ..., error: _Optional[_Union[PipelineError, _Mapping]] = ..., interim: _Optional[bool] = ..., positions: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class WriteResult(_message.Message):
     __slots__ = ("revision", "put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data", "error")

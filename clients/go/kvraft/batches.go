@@ -27,6 +27,7 @@ type batch struct {
 	request          *kvraftv1.PipelineRequest
 	isOpen           bool // it was sent over this stream, and is not answered
 	maybeApplied     bool // by an earlier attempt, of which nobody knows
+	isStalled        bool // it waits for an unavailable cell, and does not hold back further batches
 }
 
 func (b *batch) isWrite() bool { return b.calls[0].isWrite() }
@@ -109,7 +110,7 @@ func (q *batches) gather(writes bool) []*call {
 	*waiting = wanted(*waiting)
 	count, calls := 0, len(*waiting)
 	for _, each := range q.underWay {
-		if each.isWrite() == writes {
+		if each.isWrite() == writes && !each.isStalled {
 			count, calls = count+1, calls+len(each.calls)
 		}
 	}
@@ -141,7 +142,7 @@ func (q *batches) newBatch(calls []*call) *batch {
 		q.sequence++
 		b.client, b.sequence = q.client, q.sequence
 		writes := &kvraftv1.WriteBatch{RequestId: &kvraftv1.RequestId{ClientId: b.client, Sequence: b.sequence}}
-		writes.AllowPartial = true
+		writes.AllowPartial, writes.AllowInterim = true, true
 		// The commands are encoded already: they stand where this message has its field 2.
 		var commands []byte
 		for _, each := range calls {
@@ -204,6 +205,15 @@ func (q *batches) take(response *kvraftv1.PipelineResponse) *Error {
 	if response.Error != nil {
 		return q.refused(b, response.Error)
 	}
+	if response.Interim {
+		b.isStalled = true
+		for i, at := range response.Positions {
+			if i < len(response.Results) && int(at) < len(b.calls) {
+				b.answer(b.calls[at], response.Header, response.Results[i])
+			}
+		}
+		return nil
+	}
 	q.drop(b)
 	if len(response.Results)+len(response.Values) != len(b.calls) {
 		b.fail(newError(Internal, codes.Internal, "the response does not match its batch"))
@@ -211,27 +221,37 @@ func (q *batches) take(response *kvraftv1.PipelineResponse) *Error {
 	}
 	var left []*call
 	for i, each := range b.calls {
-		each.header = response.Header
-		if !b.isWrite() {
-			if each.value = response.Values[i]; each.value.Omitted {
+		if b.isWrite() {
+			if !b.answer(each, response.Header, response.Results[i]) {
 				left = append(left, each)
-			} else {
-				each.end(nil)
 			}
-			continue
-		}
-		each.result = response.Results[i]
-		switch failure := each.result.GetError(); {
-		case failure == nil:
-			each.end(nil)
-		case Reason(failure.Reason) == TooMuchWork:
+		} else if each.header, each.value = response.Header, response.Values[i]; each.value.Omitted {
 			left = append(left, each)
-		default:
-			each.end(ofBatch(failure))
+		} else {
+			each.end(nil)
 		}
 	}
 	q.again(left)
 	return nil
+}
+
+// answer ends a write with its result, unless it has ended. It returns false if the write must be sent again.
+func (b *batch) answer(c *call, header *kvraftv1.ResponseHeader, result *kvraftv1.WriteResult) bool {
+	if c.isGone {
+		return true
+	}
+	var failure *Error
+	if said := result.GetError(); said != nil {
+		if failure = ofBatch(said); failure.Reason == TooMuchWork {
+			return false
+		}
+		// An unavailable cell could not tell whether it had applied an earlier attempt.
+		failure.MaybeApplied = failure.MaybeApplied || (b.maybeApplied && failure.repeats())
+	}
+	c.header, c.result = header, result
+	c.end(failure)
+	c.isGone = true
+	return true
 }
 
 // refused deals with a batch that failed as a whole. It returns why the stream has to be left, if it has to

@@ -79,6 +79,36 @@ func TestWhatNobodyWaitsForIsForgottenWithoutANode(t *testing.T) {
 	}
 }
 
+func TestABatchThatWaitsForACellDelaysNoOtherCall(t *testing.T) {
+	q := &batches{client: 7}
+	put := func(key string) *call {
+		c := newCall(&kvraftv1.PutRequest{Key: []byte(key)}, &kvraftv1.PutResponse{})
+		q.writes = append(q.writes, c)
+		return c
+	}
+	waiting, served := put("waiting"), put("served")
+	q.next(false)
+	q.restart()
+	q.next(false)
+	put("b")
+	q.next(false)
+	put("c")
+	applied := &kvraftv1.WriteResult{Revision: 5}
+	q.take(&kvraftv1.PipelineResponse{Tag: 1, Interim: true, Positions: []uint32{1}, Results: []*kvraftv1.WriteResult{applied}})
+	if served.result != applied || waiting.isGone {
+		t.Error("only the served call has to end")
+	}
+	if sent := said(t, q.next(false)); sent != "3 from 1: c" {
+		t.Errorf("%q is sent", sent)
+	}
+	down := &kvraftv1.PipelineError{Code: int32(codes.Unavailable), Reason: string(NoLeader)}
+	failed := &kvraftv1.WriteResult{Result: &kvraftv1.WriteResult_Error{Error: down}}
+	q.take(&kvraftv1.PipelineResponse{Tag: 1, Results: []*kvraftv1.WriteResult{failed, applied}})
+	if served.err != nil || waiting.err == nil || !waiting.err.MaybeApplied {
+		t.Error(served.err, waiting.err)
+	}
+}
+
 // said returns what a node reads: number, first unacknowledged one, and keys.
 func said(t *testing.T, request *kvraftv1.PipelineRequest) string {
 	t.Helper()

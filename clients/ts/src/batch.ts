@@ -37,6 +37,8 @@ export class Batch {
   maybeApplied = false;
   /** The same, of the attempts before the latest. */
   maybeAppliedBefore = false;
+  /** Whether it waits for an unavailable cell. It then does not hold back further batches. */
+  isStalled = false;
 
   constructor(
     tag: bigint,
@@ -57,7 +59,7 @@ export class Batch {
 
 /** The commands are encoded already: they stand where this message has its own. */
 function writesOf(calls: readonly Call[], requestId: RequestId): WriteBatch {
-  const batch = create(WriteBatchSchema, { requestId, allowPartial: true });
+  const batch = create(WriteBatchSchema, { requestId, allowPartial: true, allowInterim: true });
   batch.$unknown = calls.map(({ part }) => ({
     no: WriteBatchSchema.field.commands.number,
     wireType: WireType.LengthDelimited,

@@ -34,6 +34,12 @@ const NEVER_ARRIVED: Reason[] = ["CONNECT_FAILED", "UNIMPLEMENTED"];
 /** What a number is answered that was done with before: asked again, it is the same. */
 const ANSWER_GONE: Reason[] = ["ANSWER_ERASED", "ANSWER_TOO_LARGE"];
 
+/** The error of one command. An unavailable cell could not tell whether it had applied an earlier attempt. */
+function failureOf(said: PipelineError, maybeAppliedBefore: boolean): KvraftError {
+  const failure = ofBatch(said);
+  return maybeAppliedBefore && failure.repeats ? failure.having(true) : failure;
+}
+
 /**
  * Carries the calls of a client: all that wait together, over one stream, to the leader if that is among the nodes. What
  * may have been applied when a stream ends goes out again over the next one, under its number.
@@ -227,7 +233,7 @@ export class Pipeline {
   /** Makes the next batch of a kind of those that wait. */
   #gather(kind: Kind): Batch | undefined {
     const waiting = this.#waiting[kind];
-    const batches = this.#underWay.filter((each) => each.kind === kind);
+    const batches = this.#underWay.filter((each) => each.kind === kind && !each.isStalled);
     if (!waiting.length || batches.length >= BATCHES_MAX) return undefined;
     if (kind === "writes" && !this.#clientId) {
       if (!this.#isRegistering) void this.#register();
@@ -283,20 +289,23 @@ export class Pipeline {
       this.#refused(batch, response.error);
     } else if (batch) {
       this.#failure = undefined;
-      this.#end(batch);
+      batch.isStalled = response.interim;
+      if (response.interim) this.#changed.notify();
+      else this.#end(batch);
       this.#answered(batch, response);
     }
     this.#silentSince = this.#underWay.length ? performance.now() : undefined;
     return response.error === undefined;
   }
 
-  #answered({ kind, calls }: Batch, response: PipelineResponse): void {
+  #answered({ kind, calls: all, maybeAppliedBefore }: Batch, response: PipelineResponse): void {
+    const calls = response.interim ? response.positions.map((place) => all[place]!) : all;
     const left: Call[] = [];
     calls.forEach((call, place) => {
       const result = kind === "writes" ? response.results[place]! : response.values[place]!;
       const error = "result" in result && result.result.case === "error" ? result.result.value : undefined;
       if (("omitted" in result && result.omitted) || error?.reason === "TOO_MUCH_WORK") left.push(call);
-      else if (error) call.fail(ofBatch(error));
+      else if (error) call.fail(failureOf(error, maybeAppliedBefore));
       else call.answer(response.header!, result);
     });
     if (left.length) this.#again(kind, left);

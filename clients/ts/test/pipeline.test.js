@@ -35,6 +35,18 @@ test("calls that are made together travel together", async (t) => {
   );
 });
 
+test("a batch that waits for a cell delays no other call", async (t) => {
+  const client = await clientOf(t, () => ({ interim: true, positions: [1], results: [{ revision: 5n }] }));
+  const stop = new AbortController();
+  const waiting = [];
+  for (let round = 0; round < 3; round++) {
+    waiting.push(assert.rejects(client.kv.put(put("waiting"), { signal: stop.signal }), { maybeApplied: true }));
+    assert.equal((await client.kv.put(put("served"))).header?.revision, 5n);
+  }
+  stop.abort();
+  await Promise.all(waiting);
+});
+
 test("a call that is refused takes no other with it", async (t) => {
   /** @type {PipelineRequest[]} */
   const seen = [];

@@ -113,6 +113,8 @@ class BatchStream:
         self.waiting = self._deadlines.waiting
         """All calls whose callers wait."""
         self._is_closing = False
+        self.cell_id: int | None = None
+        """The cell whose calls it carries, with direct routing."""
 
     def add(self, queue: deque[CallT], call: CallT, now_s: float) -> None:
         """Puts a call into one of the queues, for somebody who waits for it from now on. Raises
@@ -199,9 +201,17 @@ class BatchStream:
     def _is_due(self, waiting: Sized, kind: type[Batch]) -> bool:
         """Returns whether the next batch of a kind is to leave. A few calls wait for the many that are under
         way, or for more: a batch costs the nodes as much as dozens of its calls."""
-        under_way = [len(batch.calls) for batch in self._under_way.values() if isinstance(batch, kind)]
+        under_way = self._sizes(kind)
         self._enough = -(-sum(under_way) // 2)
         return len(under_way) < BATCHES_MAX and len(waiting) >= self._enough
+
+    def _sizes(self, kind: type[Batch]) -> list[int]:
+        """Returns the number of calls in each batch that counts toward `BATCHES_MAX`."""
+        return [
+            len(each.calls)
+            for each in self._under_way.values()
+            if isinstance(each, kind) and not each.is_stalled
+        ]
 
     def _begin(self, batch: Batch) -> Batch:
         self._next_tag += 1
@@ -218,7 +228,7 @@ class BatchStream:
 
     def _share(self, waiting: Sized, kind: type[Batch]) -> int:
         """Returns how many of those that wait the next batch of a kind may have."""
-        under_way = sum(len(batch.calls) for batch in self._under_way.values() if isinstance(batch, kind))
+        under_way = sum(self._sizes(kind))
         even = -(-(len(waiting) + under_way) // BATCHES_MAX)
         return min(BATCH_CALLS_MAX, max(SHARED_CALLS_MIN, even))
 
@@ -365,6 +375,12 @@ class BatchStream:
                 pass  # nobody waits any more
             elif response.HasField("error"):
                 self._refused(batch, response.error, endpoint.address)
+            elif response.interim:
+                batch.is_stalled = True
+                batch.answered(response, endpoint.address)
+                self._due.set()
+            elif (outage := self._outage(response)) is not None:
+                self._refused(batch, outage, endpoint.address)
             else:
                 self._rounds = 0
                 self._strangers.clear()
@@ -374,6 +390,18 @@ class BatchStream:
             self._silent_since_s = asyncio.get_running_loop().time() if self._under_way else None
             if self._leave or (self._leader.is_elsewhere and not self._holds_doubtful()):
                 return
+
+    def _outage(self, response: pipeline_pb2.PipelineResponse) -> pipeline_pb2.PipelineError | None:
+        """Returns the error of a batch that failed only for unavailable cells, if it should be retried.
+
+        A retry interrupts the stream, so it must not delay calls that need other cells."""
+        if not response.results or not all("cell_id" in each.error.metadata for each in response.results):
+            return None
+        errors = [each.error for each in response.results]
+        is_alone = len(self._under_way) == 1 and not (self.writes or self.reads)
+        if is_alone or all(each.metadata["cell_id"] == str(self.cell_id) for each in errors):
+            return max(errors, key=lambda error: error.maybe_applied)
+        return None
 
     def _holds_doubtful(self) -> bool:
         """Returns whether something would be of unknown outcome if the stream was left."""

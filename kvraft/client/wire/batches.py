@@ -8,9 +8,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
+from kvraft.client.errors import Unavailable
 from kvraft.client.results import Header
 from kvraft.client.wire import tracing
-from kvraft.client.wire.status import error_of_batch
+from kvraft.client.wire.status import error_of_batch, in_doubt
 from kvraft.v1 import common_pb2, pipeline_pb2
 
 ResultT = TypeVar("ResultT")
@@ -88,6 +89,8 @@ class Batch(ABC):
         self.tag = tag
         self.maybe_applied = False
         """Whether some attempt may have been applied, or may still be."""
+        self.is_stalled = False
+        """Whether it waits for an unavailable cell. It then does not hold back further batches."""
 
     def sent(self) -> None:
         """Notes that the batch leaves now."""
@@ -139,7 +142,7 @@ class WriteBatch(Batch):
         elif keyed:
             self._request.writes.request_id.idempotency_key = os.urandom(16)
         self._has_request_id = number is not None or keyed
-        self._request.writes.allow_partial = True
+        self._request.writes.allow_partial = self._request.writes.allow_interim = True
         self._request.writes.commands.extend([call.command for call in calls])
         self._request.trace_parents.extend(_parents_of(calls))
 
@@ -163,12 +166,19 @@ class WriteBatch(Batch):
     def answered(self, response: pipeline_pb2.PipelineResponse, endpoint: str) -> Sequence[Any]:
         header = Header.of(response.header)
         left: list[WriteCall] = []
-        for call, result in zip(self.calls, response.results, strict=True):
+        calls = [self.calls[at] for at in response.positions] if response.interim else self.calls
+        for call, result in zip(calls, response.results, strict=True):
             if result.HasField("error"):
                 if result.error.reason == "TOO_MUCH_WORK":
                     left.append(call)
                     continue
-                call.fail(error_of_batch(result.error, call=call.name, writes=True, endpoint=endpoint))
+                error = error_of_batch(result.error, call=call.name, writes=True, endpoint=endpoint)
+                # An unavailable cell could not tell whether it had applied an earlier attempt.
+                call.fail(
+                    in_doubt(
+                        error, maybe_applied=self._earlier_maybe_applied and isinstance(error, Unavailable)
+                    )
+                )
             else:
                 call.answer(header.at(result.revision), result)
         return left

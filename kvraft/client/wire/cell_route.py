@@ -96,6 +96,11 @@ class _CellStream(BatchStream):
         super()._expire(call)
         self._on_timeout()
 
+    def _look_after(self, now_s: float) -> bool:
+        if self._silent_since_s is not None and now_s - self._silent_since_s > PROBE_TIMEOUT_S:
+            self._on_timeout()  # the cell may hang, and its shards may have moved since the last map
+        return super()._look_after(now_s)
+
     def _next_batch(self) -> Batch | None:
         if self._wants_registration:
             # Cell 0 registers clients. Idempotency keys keep this cell usable while it is unavailable.
@@ -133,6 +138,7 @@ class CellRoute:
         self._leaderless_since_s: float | None = None
         self._is_closed = False
         self.stream = _CellStream(self._nodes, stream, self.suspect)
+        self.stream.cell_id = cell_id
 
     @property
     def leader(self) -> Leader:

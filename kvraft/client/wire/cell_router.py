@@ -112,6 +112,7 @@ class CellRouter:
         if self.table is None and shard_map.owners:
             from kvraft.client.wire.cell_table import CellTable
 
+            self._stream.cell_id = 0  # it keeps the calls without an owner
             self.table = CellTable(self._failover, self._stream, lambda: self.on_change())  # noqa: PLW0108
         if self.table is not None:
             self.table.use(shard_map)

@@ -144,7 +144,10 @@ type WriteBatch struct {
 	// Whether the node responds after one log entry, leaving the client to resend commands that fail
 	// with TOO_MUCH_WORK. If false, the node may propose them again itself before it responds. Must
 	// be the same in every retry.
-	AllowPartial  bool `protobuf:"varint,3,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
+	AllowPartial bool `protobuf:"varint,3,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
+	// With `allow_partial`, whether the node may send interim responses while some commands wait for
+	// another cell. If only other cells are unavailable, the batch then does not fail as a whole.
+	AllowInterim  bool `protobuf:"varint,4,opt,name=allow_interim,json=allowInterim,proto3" json:"allow_interim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -196,6 +199,13 @@ func (x *WriteBatch) GetCommands() []*WriteCommand {
 func (x *WriteBatch) GetAllowPartial() bool {
 	if x != nil {
 		return x.AllowPartial
+	}
+	return false
+}
+
+func (x *WriteBatch) GetAllowInterim() bool {
+	if x != nil {
+		return x.AllowInterim
 	}
 	return false
 }
@@ -483,7 +493,12 @@ type PipelineResponse struct {
 	// One result per key read, in request order.
 	Values []*ReadResult `protobuf:"bytes,4,rep,name=values,proto3" json:"values,omitempty"`
 	// Set instead of the results if the whole batch failed.
-	Error         *PipelineError `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	Error *PipelineError `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	// Whether the batch is still waiting for another cell, and a further response follows. `results`
+	// then has only commands that have ended since the last one. The final response has all results.
+	Interim bool `protobuf:"varint,6,opt,name=interim,proto3" json:"interim,omitempty"`
+	// In an interim response, the batch position of each result.
+	Positions     []uint32 `protobuf:"varint,7,rep,packed,name=positions,proto3" json:"positions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,6 +564,20 @@ func (x *PipelineResponse) GetValues() []*ReadResult {
 func (x *PipelineResponse) GetError() *PipelineError {
 	if x != nil {
 		return x.Error
+	}
+	return nil
+}
+
+func (x *PipelineResponse) GetInterim() bool {
+	if x != nil {
+		return x.Interim
+	}
+	return false
+}
+
+func (x *PipelineResponse) GetPositions() []uint32 {
+	if x != nil {
+		return x.Positions
 	}
 	return nil
 }
@@ -859,7 +888,8 @@ type PipelineError struct {
 	// With NO_SPACE, the batch positions of the commands that need space. The other commands can be
 	// retried without them.
 	RefusedPositions []uint32 `protobuf:"varint,7,rep,packed,name=refused_positions,json=refusedPositions,proto3" json:"refused_positions,omitempty"`
-	// With DEVICE_LIST_STALE, the details of the error, as in google.rpc.ErrorInfo.
+	// Details, as in google.rpc.ErrorInfo: those of DEVICE_LIST_STALE, or the `cell_id` of a cell that
+	// is unavailable.
 	Metadata      map[string]string `protobuf:"bytes,8,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1214,13 +1244,14 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\x05reads\x18\x03 \x01(\v2\x14.kvraft.v1.ReadBatchB\f\xaa\xbb\x18\b\n" +
 	"\x04keys\x18\x01H\x00R\x05reads\x12#\n" +
 	"\rtrace_parents\x18\x04 \x03(\tR\ftraceParentsB\a\n" +
-	"\x05batch\"\x9b\x01\n" +
+	"\x05batch\"\xc0\x01\n" +
 	"\n" +
 	"WriteBatch\x123\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x123\n" +
 	"\bcommands\x18\x02 \x03(\v2\x17.kvraft.v1.WriteCommandR\bcommands\x12#\n" +
-	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\"\xb3\x04\n" +
+	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\x12#\n" +
+	"\rallow_interim\x18\x04 \x01(\bR\fallowInterim\"\xb3\x04\n" +
 	"\fWriteCommand\x12)\n" +
 	"\x03put\x18\x01 \x01(\v2\x15.kvraft.v1.PutRequestH\x00R\x03put\x122\n" +
 	"\x06delete\x18\x02 \x01(\v2\x18.kvraft.v1.DeleteRequestH\x00R\x06delete\x12B\n" +
@@ -1237,13 +1268,15 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\tReadBatch\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\x128\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"\xe8\x01\n" +
+	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"\xa0\x02\n" +
 	"\x10PipelineResponse\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x121\n" +
 	"\x06header\x18\x02 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
 	"\aresults\x18\x03 \x03(\v2\x16.kvraft.v1.WriteResultR\aresults\x12-\n" +
 	"\x06values\x18\x04 \x03(\v2\x15.kvraft.v1.ReadResultR\x06values\x12.\n" +
-	"\x05error\x18\x05 \x01(\v2\x18.kvraft.v1.PipelineErrorR\x05error\"\x88\x05\n" +
+	"\x05error\x18\x05 \x01(\v2\x18.kvraft.v1.PipelineErrorR\x05error\x12\x18\n" +
+	"\ainterim\x18\x06 \x01(\bR\ainterim\x12\x1c\n" +
+	"\tpositions\x18\a \x03(\rR\tpositions\"\x88\x05\n" +
 	"\vWriteResult\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12*\n" +
 	"\x03put\x18\x02 \x01(\v2\x16.kvraft.v1.PutResponseH\x00R\x03put\x123\n" +

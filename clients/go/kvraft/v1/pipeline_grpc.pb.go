@@ -34,7 +34,7 @@ const (
 //
 // Executes batches of writes, reads and calls, and responds in completion order.
 type PipelineServiceClient interface {
-	// Executes a stream of batches. Each request receives one response with the same tag, in
+	// Executes a stream of batches. Each request receives one final response with the same tag, in
 	// completion order. A node processes at most 64 requests per stream at a time, then applies
 	// backpressure through HTTP/2 flow control. It also starts no request while 4 MiB of responses
 	// are unread. A failed request is reported in its response and does not close the stream.
@@ -92,7 +92,7 @@ type PipelineService_BatchCallClient = grpc.ServerStreamingClient[BatchCallRespo
 //
 // Executes batches of writes, reads and calls, and responds in completion order.
 type PipelineServiceServer interface {
-	// Executes a stream of batches. Each request receives one response with the same tag, in
+	// Executes a stream of batches. Each request receives one final response with the same tag, in
 	// completion order. A node processes at most 64 requests per stream at a time, then applies
 	// backpressure through HTTP/2 flow control. It also starts no request while 4 MiB of responses
 	// are unread. A failed request is reported in its response and does not close the stream.

@@ -27,3 +27,20 @@ def test_commands_for_which_a_batch_was_too_much_go_in_the_next_one() -> None:
         assert not calls[1].done.done()
 
     asyncio.run(scenario())
+
+
+def test_a_resent_command_whose_cell_is_unavailable_may_have_been_applied() -> None:
+    async def scenario() -> None:
+        loop = asyncio.get_running_loop()
+        command = pipeline_pb2.WriteCommand(put=kv_pb2.PutRequest(key=b"k"))
+        calls = [WriteCall(command, "Put", loop, loop.time(), 5.0) for _ in range(2)]
+        batch = WriteBatch(1, calls, (7, 1))
+        batch.sent()
+        batch.lost()
+        batch.sent()
+        results = [{"revision": 5}, {"error": {"code": 14, "reason": "NO_LEADER"}}]
+        batch.answered(pipeline_pb2.PipelineResponse(tag=1, results=results), "here")
+        assert (await calls[0].done)[1].revision == 5
+        assert calls[1].done.exception().applied == "unknown"
+
+    asyncio.run(scenario())

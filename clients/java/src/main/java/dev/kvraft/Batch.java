@@ -18,6 +18,8 @@ final class Batch {
     boolean maybeApplied;
     /** The same, of those before the latest. */
     boolean wasMaybeApplied;
+    /** Whether it waits for an unavailable cell. It then does not hold back further batches. */
+    boolean isStalled;
 
     private PipelineRequest request;
 
@@ -28,7 +30,8 @@ final class Batch {
         this.sequence = sequence;
         PipelineRequest.Builder builder = PipelineRequest.newBuilder().setTag(tag);
         if (isWrite()) {
-            WriteBatch.Builder writes = builder.getWritesBuilder().setAllowPartial(true);
+            WriteBatch.Builder writes =
+                    builder.getWritesBuilder().setAllowPartial(true).setAllowInterim(true);
             calls.forEach(call -> writes.addCommands(call.command));
         } else {
             ReadBatch.Builder reads = builder.getReadsBuilder().setConsistency(calls.get(0).consistency);

@@ -171,7 +171,7 @@ final class Pipeline {
         int batches = 0;
         int calls = queue.size();
         for (Batch each : underWay.values()) {
-            if (each.isWrite() == isWrite) {
+            if (each.isWrite() == isWrite && !each.isStalled) {
                 batches++;
                 calls += each.calls.size();
             }
@@ -235,8 +235,12 @@ final class Pipeline {
 
     private void answered(Batch batch, PipelineResponse response) {
         List<Call> left = new ArrayList<>();
-        for (int i = 0; i < batch.calls.size(); i++) {
-            Call call = batch.calls.get(i);
+        int count = response.getInterim() ? response.getPositionsCount() : batch.calls.size();
+        for (int i = 0; i < count; i++) {
+            Call call = batch.calls.get(response.getInterim() ? response.getPositions(i) : i);
+            if (call.isDone()) {
+                continue;
+            }
             if (!batch.isWrite()) {
                 if (response.getValues(i).getOmitted()) {
                     left.add(call);
@@ -251,7 +255,9 @@ final class Pipeline {
             } else if (result.getError().getReason().equals(Reason.TOO_MUCH_WORK)) {
                 left.add(call);
             } else {
-                call.fail(KvraftException.of(result.getError()));
+                KvraftException error = KvraftException.of(result.getError());
+                // An unavailable cell could not tell whether it had applied an earlier attempt.
+                call.fail(batch.wasMaybeApplied && error.repeats() ? error.withMaybeApplied(true) : error);
             }
         }
         again(left);
@@ -364,7 +370,10 @@ final class Pipeline {
                 goesOn = refused(batch, response.getError());
             } else if (batch != null) {
                 hasServed = true;
-                underWay.remove(batch.tag);
+                batch.isStalled = response.getInterim();
+                if (!batch.isStalled) {
+                    underWay.remove(batch.tag);
+                }
                 answered(batch, response);
             }
             nodes.hear(response.getHeader(), at);

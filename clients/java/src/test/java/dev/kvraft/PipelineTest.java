@@ -1,6 +1,7 @@
 package dev.kvraft;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -66,6 +67,27 @@ class PipelineTest {
             assertEquals(gone, error.reason());
             assertTrue(error.maybeApplied());
             assertEquals(List.of("1: [a]", "1: [a]"), sent);
+        } finally {
+            node.shutdownNow();
+        }
+    }
+
+    @Test
+    void sendsFurtherBatchesWhileOthersWaitForACell() throws IOException {
+        Server node = serve((commands, answer) -> {
+            answer.setInterim(true);
+            int last = commands.size() - 1;
+            if (commands.get(last).getPut().getKey().toStringUtf8().equals("served")) {
+                answer.addPositions(last).addResults(WriteResult.newBuilder().setRevision(5));
+            }
+        });
+        bothWait.complete(null);
+        try (Client client = Client.builder("127.0.0.1:" + node.getPort()).build()) {
+            for (int round = 0; round < 3; round++) {
+                var waiting = put(client, "waiting");
+                assertEquals(5, put(client, "served").join().getHeader().getRevision());
+                assertFalse(waiting.isDone());
+            }
         } finally {
             node.shutdownNow();
         }
