@@ -1,30 +1,22 @@
-"""Commands of this node's own clients, from acceptance to answer.
+"""Tracks the commands that this node has accepted, until their results are known.
 
-A command is *waiting* until it is given to a leader as part of a group, then *pending* until the
-log tells its fate:
+A command is *waiting* until it is sent to a leader in a group, and then *pending* until one of these happens:
 
-- an applied entry holds the group: here are the answers;
-- an entry of a later term is applied and the group was not among the entries before it: terms
-  only rise along the log, so it never will be. Not applied, for certain;
-- the leader refused it: it was never proposed, and waits again or is refused to its caller;
-- a group that was given after it, to the same leader, is applied: it was lost on its way to the
-  leader, or the refusal on its way back, and it waits again;
-- neither within a time: the outcome is unknown, and the caller is told so.
+- The group is applied, which gives its results.
+- An entry of a later term is applied first. Terms never decrease along the log, so the group never will be.
+- The leader refuses it. Its commands wait again, or fail.
+- A later group for the same leader is applied. The group or its refusal was lost, and it waits again.
+- It times out, and its outcome is unknown.
 
-A group is given to a leader once and never again, whatever happens: giving it twice could
-apply it twice. (Its commands may be given anew, as another group, once it is certain that the
-first will never be applied.)
+A group is sent only once, because a second copy could be applied twice. Its commands join another group only
+when the first is certain never to be applied.
 
-Why the order proves a loss: a term has one leader, which proposes what it takes in the order in
-which it came; groups come in the order in which they were given, with gaps where a stream broke,
-because a leader takes nothing more from a stream once its follower has opened the next one; and the
-log keeps that order. So a group that is missing before a later one will never come. Where nothing
-later is to be given, a group without commands is: its place in the log is all that is asked for.
+A later group proves a loss because order is preserved: a term has one leader, which proposes groups as they
+arrive and ignores a follower's stream once that follower has opened the next. If no later group is due, an
+empty one is sent as a probe.
 
-Commands that are much work (`kvraft.node.estimate`) wait apart, and are given only as long as those under way
-are not too much together. So what every node has to apply is never long, and whoever writes a key does
-not wait for a thousand messages to a large group that were sent before. (Of writes that are under way at the
-same time the order is open.)
+Expensive commands (`kvraft.node.estimate`) have their own queue, and their total work in flight is limited. A
+put therefore does not wait behind 1,000 sends to a large group. Concurrent writes may be reordered by this.
 """
 
 from __future__ import annotations
@@ -47,10 +39,10 @@ from kvraft.node.settings import NodeSettings
 from kvraft.raft.types import NodeId, Term
 
 LOSS_SUSPECTED_MS = 500
-"""A leader that works has applied what it was given long before."""
+"""A group that has been pending for this long may have been lost."""
 
 HEAVY_WORK_MIN = 2_000
-"""From so much work on, some 6 ms, a command waits apart. A batch of plain puts has less."""
+"""The work from which a command is expensive: about 6 ms. A batch of plain puts has less."""
 
 COMMAND_BYTES_MAX = 2 * REQUEST_BYTES_MAX
 """A command holds its request in another form, and possibly rows of other shards."""
@@ -58,7 +50,7 @@ AUTH_COPY_BYTES_MAX = 15 << 20
 """The auth rows are copied to a cell atomically. At their limits they just fit in a message between peers."""
 
 OnAnswer = Callable[[Answer | RequestError], None]
-"""Called once, in the owner's thread."""
+"""Receives the outcome of a command, once, in the replica's thread."""
 
 
 def size_refusal(command: bytes) -> RequestError | None:
@@ -75,16 +67,16 @@ def size_refusal(command: bytes) -> RequestError | None:
 
 @dataclass(frozen=True, slots=True)
 class Waiter:
-    """A command and who waits for it."""
+    """A command and its callback."""
 
     command: bytes
     grows_state: bool
     accepted_ms: int
     on_answer: OnAnswer
     work: int = 1
-    """About how much it is (`kvraft.node.estimate`)."""
+    """Its estimated cost (`kvraft.node.estimate`)."""
     traces: tuple[str, ...] = ()
-    """Those that follow it (`kvraft.node.trail`)."""
+    """The trace parents of its calls (`kvraft.node.trail`)."""
 
     @property
     def is_heavy(self) -> bool:
@@ -110,7 +102,7 @@ class PendingGroup:
 
     @property
     def traces(self) -> tuple[str, ...]:
-        """Those that follow any of its commands."""
+        """The trace parents of all of its commands."""
         return tuple(trace for waiter in self.waiters if waiter.traces for trace in waiter.traces)
 
     @property
@@ -119,15 +111,15 @@ class PendingGroup:
 
 
 class Proposals:
-    """The bookkeeping of one node's clients."""
+    """The waiting and pending commands of one node."""
 
     __slots__ = (
         "_applied_term",
-        "_asked_ms",
         "_heavy",
         "_next_group_id",
         "_pending",
         "_pending_work",
+        "_probed_ms",
         "_settings",
         "_waiting",
         "_waiting_bytes",
@@ -136,28 +128,28 @@ class Proposals:
     )
 
     def __init__(self, settings: NodeSettings, first_group_id: int) -> None:
-        """`first_group_id` must differ at every start, so that entries of an earlier incarnation of this
-        node are not taken for answers to this one: random, or counted in the simulator."""
+        """`first_group_id` must differ at every start, so that entries from before a restart are not mistaken
+        for new groups."""
         self._settings = settings
         self._waiting: deque[Waiter] = deque()
         self._heavy: deque[Waiter] = deque()
-        """Those of them that are much work."""
+        """The expensive waiting commands. `_waiting` has the others."""
         self._waiting_bytes = 0
         self._pending: dict[int, PendingGroup] = {}
         self._pending_work = 0
-        """Of the heavy commands among them."""
+        """The total work of the expensive pending commands."""
         self._next_group_id = first_group_id
         self._applied_term = Term(0)
-        self._asked_ms: int | None = None
-        """When a group without commands was given last."""
+        self._probed_ms: int | None = None
+        """When the last empty group was sent."""
         self.in_flight = 0
-        """Commands accepted and not yet answered."""
+        """The number of waiting and pending commands."""
         self.given_ms = 0
-        """When a leader was given the commands that are being answered."""
+        """When the group whose callbacks are running was sent to the leader."""
 
     @property
     def has_waiting(self) -> bool:
-        """Whether there is something to be given now."""
+        """Whether a command can be sent now."""
         return bool(self._waiting) or self._may_take_heavy
 
     @property
@@ -170,7 +162,7 @@ class Proposals:
         )
 
     def accept(self, waiter: Waiter) -> None:
-        """Takes a command, or refuses it at once."""
+        """Queues a command, or fails it with OVERLOADED."""
         if (
             self.in_flight >= self._settings.waiting_commands_max
             or self._waiting_bytes + len(waiter.command) > self._settings.waiting_bytes_max
@@ -185,18 +177,17 @@ class Proposals:
         return self._heavy if waiter.is_heavy else self._waiting
 
     def suspects_loss(self, term: Term, now_ms: int) -> bool:
-        """Returns whether commands may have been lost on their way to the leader of `term`: another group, be
-        it without commands, will tell."""
+        """Returns whether a probe is due, because a group for the leader of `term` may have been lost."""
         if self.in_flight == len(self._waiting) + len(self._heavy):
             return False
         last = next(reversed(self._pending.values()))
-        # The question itself may have been refused: then it is asked again, but not at once.
-        since_ms = last.given_ms if self._asked_ms is None else max(last.given_ms, self._asked_ms)
+        # A refused probe is no longer pending, but still delays the next one.
+        since_ms = last.given_ms if self._probed_ms is None else max(last.given_ms, self._probed_ms)
         return last.term == term and now_ms - since_ms >= LOSS_SUSPECTED_MS
 
     def take_group(self, term: Term, now_ms: int) -> PendingGroup:
-        """Returns the next group for the leader of `term`, without commands if none waits; from now on its
-        outcome is open."""
+        """Returns the next group for the leader of `term`, and makes it pending. It is empty if no command is
+        waiting."""
         waiters: list[Waiter] = []
         size_bytes = 0
         while self.has_waiting:
@@ -209,22 +200,21 @@ class Proposals:
             if queue is self._heavy:
                 self._pending_work += waiter.work
         if not waiters:
-            self._asked_ms = now_ms
+            self._probed_ms = now_ms
         group = PendingGroup(self._next_group_id, term, now_ms, waiters)
         self._next_group_id = (self._next_group_id + 1) % (1 << 64)
         self._pending[group.group_id] = group
         return group
 
     def put_back(self, group_id: int) -> None:
-        """Lets the commands of a group that is in no log, and never will be, wait again, before the
-        others."""
+        """Requeues, at the front, the commands of a group that will never be applied."""
         group = self._pending.get(group_id)
         if group is not None:
-            self._take_back(group, group.waiters)
+            self._requeue(group, group.waiters)
 
     def refused(self, group_id: int, reason: Reason, full_voter: NodeId | None = None) -> None:
-        """Notes that a leader refused the group. For the sake of a full voter only the commands that grow the
-        state fail."""
+        """Handles a leader's refusal of a group. With `full_voter`, only the commands that grow the state
+        fail."""
         group = self._pending.get(group_id)
         match reason:
             case Reason.OVERLOADED if group is not None:
@@ -234,7 +224,7 @@ class Proposals:
             case Reason.NO_SPACE if group is not None and full_voter is None:
                 self._finish(group, errors.no_space_to_commit())
             case Reason.NO_SPACE if group is not None and full_voter is not None:
-                self._take_back(group, [waiter for waiter in group.waiters if not waiter.grows_state])
+                self._requeue(group, [waiter for waiter in group.waiters if not waiter.grows_state])
                 for waiter in group.waiters:
                     if waiter.grows_state:
                         self._answer(waiter, errors.no_space(full_voter))
@@ -242,8 +232,8 @@ class Proposals:
                 self.put_back(group_id)
 
     def applied(self, group_id: int, answers: Sequence[Answer]) -> None:
-        """Answers the commands of a group that was applied; the groups before it that were not never will be.
-        Unknown ids are those of an earlier incarnation of this node."""
+        """Delivers the results of a group, and requeues the earlier groups, which were lost. An unknown ID is
+        from before a restart."""
         group = self._pending.get(group_id)
         if group is None:
             return
@@ -256,8 +246,7 @@ class Proposals:
             self.put_back(earlier.group_id)
 
     def term_applied(self, term: Term) -> None:
-        """Notes that an entry of `term` was applied, so whatever an earlier leader was given and has not been
-        applied is lost for certain."""
+        """Fails the groups of earlier terms as not applied, once an entry of `term` has been applied."""
         if term == self._applied_term:
             return
         self._applied_term = term
@@ -265,16 +254,16 @@ class Proposals:
             self._finish(group, errors.not_applied())
 
     def skipped(self) -> None:
-        """Notes that a snapshot was installed: entries were applied elsewhere that this node never saw."""
+        """Handles the installation of a snapshot, which may contain pending groups."""
         self.give_up("this node fell behind and received a snapshot")
 
     def give_up(self, why: str) -> None:
-        """Answers every pending command that its outcome is unknown."""
+        """Fails every pending command with an unknown outcome."""
         for group in list(self._pending.values()):
             self._finish(group, errors.outcome_unknown(why))
 
     def expire(self, now_ms: int, leaderless_ms: int) -> None:
-        """Answers those who have waited too long. `leaderless_ms`: how long no leader is known."""
+        """Fails the commands that have timed out. `leaderless_ms`: for how long no leader has been known."""
         limit_ms = self._settings.admission_timeout_ms
         leaderless = leaderless_ms >= self._settings.leaderless_timeout_ms
         while self._waiting and (leaderless or now_ms - self._waiting[0].accepted_ms >= limit_ms):
@@ -293,13 +282,13 @@ class Proposals:
             self._finish(group, errors.outcome_unknown(f"no response within {limit_ms} ms"))
 
     def fail_waiting(self, error: RequestError) -> None:
-        """Answers everything that was not given to a leader."""
+        """Fails every command that has not been sent to a leader."""
         for queue in (self._waiting, self._heavy):
             while queue:
                 self._answer(queue.popleft(), error)
 
-    def _take_back(self, group: PendingGroup, waiters: Sequence[Waiter]) -> None:
-        """Lets these commands of a group that is nowhere any more wait again."""
+    def _requeue(self, group: PendingGroup, waiters: Sequence[Waiter]) -> None:
+        """Forgets a group, and requeues these of its commands at the front."""
         self._forget(group)
         for waiter in reversed(waiters):
             self._queue_of(waiter).appendleft(waiter)

@@ -1,10 +1,9 @@
-"""The calls of clients that are under way at this node, and the bytes of their answers that nobody has taken
-yet.
+"""The client calls in flight on this node, and the memory of their unread responses.
 
-gRPC keeps an answer until HTTP/2's flow control lets it go, for as long as its connection lives, and nothing
-can take it back. So an answer that is not small is accounted for before it is handed over, and until it is
-sent or its call has ended; what there is no room for is not made. A connection that holds much and takes
-nothing is ended: gRPC cannot do that for one connection, but the kernel can (`kvraft.rpc.connections`).
+gRPC buffers a response until HTTP/2 flow control lets it be sent, and cannot drop it while the connection
+lives. A large response is therefore charged to its connection before it is handed to gRPC, until it is sent
+or its call ends. A connection that holds many bytes and reads none is closed at the socket level
+(`kvraft.rpc.connections`), because gRPC cannot close a single connection.
 """
 
 from __future__ import annotations
@@ -28,16 +27,16 @@ from kvraft.rpc.meters import Meters
 from kvraft.storage.interfaces import StateReader
 
 CALLS_MAX = 30_000
-"""Calls and streams under way at a node, about 30 KiB each."""
+"""Calls and streams in flight per node. Each takes about 30 KiB."""
 ANSWER_BYTES_MAX = 128 << 20
-"""Of answers that wait to be taken, of all connections together. In memory each may be there twice."""
+"""Unread responses of all connections. Each may be in memory twice."""
 SMALL_ANSWER_BYTES = 16 << 10
-"""An answer up to this size is not accounted for: the limits of calls bound how many there are."""
+"""Responses up to this size are not charged: the limit on calls bounds their number."""
 DRAIN_S = 2.0
 """How long a stream whose credentials have lapsed stays open for the results of its in-flight writes."""
 PATIENCE_S = 60.0
 IDLE_BYTES_MAX = 16 << 20
-"""A connection of whose answers so much waits, and the oldest for `PATIENCE_S`, is ended."""
+"""A connection is closed if it has this many unread bytes and has read none for `PATIENCE_S`."""
 
 _log = structlog.get_logger(__name__)
 
@@ -47,8 +46,8 @@ class Calls:
 
     __slots__ = (
         "_end_connection",
-        "_oldest",
         "_timer",
+        "_unread_since_s",
         "answer_bytes",
         "full",
         "level",
@@ -67,36 +66,34 @@ class Calls:
         end_connection: Callable[[str], object] = connections.end,
     ) -> None:
         self.shut = shut
-        """What every operation is answered just now, but for those about the node itself."""
+        """Returns the error for all operations except those about the node, if there is one."""
         self.level = level
         """The feature level of the cluster, or 0 until the node knows it."""
         self.state: Callable[[], StateReader | None] = lambda: None
         """Returns the node's applied state."""
         self.meters = Meters()
         self.streams: set[Call] = set()
-        """Those of the calls under way that last as long as both sides like, and waiting pulls."""
+        """The long-lived calls: streams and waiting pulls."""
         self._end_connection = end_connection
         self.under_way = Share(CALLS_MAX)
         self.answer_bytes = Share(ANSWER_BYTES_MAX)
         self.full: set[str] = set()
-        """Connections that had no room for an answer, until one that waits is taken: nothing more is read for
-        them only to be thrown away."""
-        self._oldest: dict[Call, float] = {}
-        """Calls with answers that wait, and since when the oldest of each does, by the loop's clock;
-        ascending."""
+        """Connections that have exceeded their limit of unread bytes. Their calls are refused until they read
+        a response."""
+        self._unread_since_s: dict[Call, float] = {}
+        """Calls with unread responses, and the loop time since which each has had them, oldest first."""
         self._timer: asyncio.TimerHandle | None = None
 
     def enter(self, context: CallerContext) -> Call:
-        """Counts a call that begins, until its task ends, which gRPC has made for it and which sends the
-        answer. Raises RequestError (OVERLOADED)."""
+        """Counts a new call until its gRPC task ends. Raises RequestError (OVERLOADED)."""
         connection = context.peer()
         if connection in self.full or not self.answer_bytes.has_room(connection):
-            raise errors.overloaded(self.answer_bytes.refusal(connection, _WHAT_WAITS))
+            raise errors.overloaded(self.answer_bytes.refusal(connection, _UNREAD_BYTES))
         if not self.under_way.take(connection):
             raise errors.overloaded(self.under_way.refusal(connection, "calls and streams"))
         call = Call(self, connection)
-        # Not gRPC's own `add_done_callback`: by it the call holds itself and all its buffers, some 30 KiB,
-        # until a collection, which is rare (`kvraft.server.main`).
+        # gRPC's own `add_done_callback` creates a reference cycle, which keeps about 30 KiB until the next
+        # garbage collection. Those are rare (`kvraft.server.main`).
         task = asyncio.current_task()
         assert task is not None
         task.add_done_callback(call.end)
@@ -106,26 +103,29 @@ class Calls:
         return call
 
     def enter_many(self, connection: str, count: int) -> bool:
-        """Counts calls without tasks, if all are within the limits. Each is given back to `under_way`."""
+        """Counts calls without tasks, if all are within the limits. The caller releases them in
+        `under_way`."""
         is_full = connection in self.full or not self.answer_bytes.has_room(connection)
         return not is_full and self.under_way.take(connection, count)
 
     def waits(self, call: Call) -> None:
-        """Notes that something is held for `call`, which held nothing."""
+        """Starts the read timeout of a call that has unread responses."""
         loop = asyncio.get_running_loop()
-        self._oldest[call] = loop.time()
+        self._unread_since_s[call] = loop.time()
         if self._timer is None:
-            self._timer = loop.call_later(PATIENCE_S, self._look)
+            self._timer = loop.call_later(PATIENCE_S, self._close_stalled)
 
     def waits_no_more(self, call: Call) -> None:
-        """Notes that nothing is held for `call` any more."""
-        self._oldest.pop(call, None)
+        """Stops the read timeout of a call."""
+        self._unread_since_s.pop(call, None)
 
-    def _look(self) -> None:
-        """Ends the connections that take nothing."""
+    def _close_stalled(self) -> None:
+        """Closes the connections that have stopped reading."""
         now_s = asyncio.get_running_loop().time()
-        late = {call.connection for call, since_s in self._oldest.items() if now_s - since_s >= PATIENCE_S}
-        for connection in late:
+        stalled = {
+            call.connection for call, since_s in self._unread_since_s.items() if now_s - since_s >= PATIENCE_S
+        }
+        for connection in stalled:
             held_bytes = self.answer_bytes.held_by(connection)
             if held_bytes >= IDLE_BYTES_MAX:
                 _log.warning(
@@ -133,12 +133,14 @@ class Calls:
                 )
                 self._end_connection(connection)
         self._timer = (
-            asyncio.get_running_loop().call_later(PATIENCE_S / 4, self._look) if self._oldest else None
+            asyncio.get_running_loop().call_later(PATIENCE_S / 4, self._close_stalled)
+            if self._unread_since_s
+            else None
         )
 
 
 class Call:
-    """A call of a client."""
+    """One client call: its credentials, permissions and unread responses."""
 
     __slots__ = (
         "_calls",
@@ -170,12 +172,12 @@ class Call:
         self.level = calls.level
         self.meters = calls.meters
         self.task: asyncio.Task[Any] | None = None
-        """In which it is served; as long as it is."""
+        """The task that serves it, until it ends."""
         self.credentials: Credentials | None = None
         self.judgement: Judgement | None = None
-        """What the caller may do; None: nobody is asked."""
+        """The caller's permissions; None if auth is disabled."""
         self.ended_by: RequestError | None = None
-        """What its caller is told, if this node ended it."""
+        """The error with which this node has ended it."""
         self.context: CallerContext | None = None
         self.caller = NOBODY
         self.is_end_user = False
@@ -220,7 +222,7 @@ class Call:
             self.refuse(self.lapse_error())
 
     def refuse(self, error: RequestError) -> None:
-        """Ends the call: its caller is told this."""
+        """Ends the call with an error."""
         if self.ended_by is None and self.task is not None:
             self.ended_by = error
             self.task.cancel()
@@ -231,8 +233,8 @@ class Call:
         return self._calls.state()
 
     def hold(self, size_bytes: int) -> bool:
-        """Makes room for an answer, which counts until `release` or the end. Returns whether there was
-        some."""
+        """Charges a response to the connection until `release` or `end`. Returns False if it exceeds the
+        limit."""
         if size_bytes <= SMALL_ANSWER_BYTES:
             return True
         if not self._calls.answer_bytes.take(self.connection, size_bytes):
@@ -245,34 +247,34 @@ class Call:
         return True
 
     def release(self, size_bytes: int) -> None:
-        """Gives back the room of an answer that was taken."""
+        """Releases the bytes of a response that was sent."""
         if size_bytes > SMALL_ANSWER_BYTES:
-            self._give_back(size_bytes)
-            # What is sent in order and one at a time waits anew.
+            self._uncharge(size_bytes)
+            # The client is reading, so its timeout restarts.
             self._calls.waits_no_more(self)
             if self._held_bytes:
                 self._calls.waits(self)
 
     def end(self, _: Any) -> None:
-        """Gives back everything: gRPC keeps nothing of the call any more."""
+        """Releases everything, once gRPC has finished the call."""
         self.task = self.context = self.latest = None
         self._calls.streams.discard(self)
         self._calls.under_way.give_back(self.connection)
         if self._held_bytes:
-            self._give_back(self._held_bytes)
+            self._uncharge(self._held_bytes)
             self._calls.waits_no_more(self)
 
-    def _give_back(self, size_bytes: int) -> None:
+    def _uncharge(self, size_bytes: int) -> None:
         self._calls.answer_bytes.give_back(self.connection, size_bytes)
         self._calls.full.discard(self.connection)
         self._held_bytes -= size_bytes
 
     def refusal(self) -> str:
-        """Returns why `hold` refused, in words."""
-        return self._calls.answer_bytes.refusal(self.connection, _WHAT_WAITS)
+        """Describes the limit for which `hold` failed."""
+        return self._calls.answer_bytes.refusal(self.connection, _UNREAD_BYTES)
 
 
 CALL: ContextVar[Call] = ContextVar("call")
-"""That of the running task."""
+"""The call of the current task."""
 
-_WHAT_WAITS = "bytes of unread responses"
+_UNREAD_BYTES = "bytes of unread responses"

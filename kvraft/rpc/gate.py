@@ -1,18 +1,15 @@
 """Admission control for the client port: every operation passes `admit`.
 
-Every call enters here, except the unary calls that `unary_batches` serves without a task.
+Every call enters here, except the unary calls that `unary_batches` serves without a task. The gate counts the
+call against its connection's limits, authenticates it, decodes and admits its request, and accounts for its
+response. An exception of a handler becomes a status with a reason. The parts of a request, such as the
+commands of a batch, are admitted where they are read. `kvraft.api.operations` describes each operation.
 
-The gate counts each call against its connection's share, decodes its request, admits it, and accounts for its
-answer. Whatever a handler raises ends here, as a status with a reason. What a request carries (commands of a
-batch, operations of a transaction, frames of a stream) is admitted where it is read. `kvraft.api.operations`
-has a row for each.
+Every method is registered with gRPC as client-streaming. Its handler then starts with the request headers, so
+a call can be refused before its message has been received.
 
-To gRPC every method is one whose requests are a stream: then a handler begins with the headers, and not with
-the first message, so that who is refused need not send it.
-
-Every call whose answers are a stream begins with its headers. By itself gRPC sends them with the first
-answer, and a caller that opens a stream before it has something to send, or a watch on which nothing happens,
-would not know whether it was accepted; clients of some languages wait for that before they go on.
+A streaming response sends its headers at once. gRPC would delay them until the first message, and some
+clients wait for them to learn that an idle stream was accepted.
 """
 
 from __future__ import annotations
@@ -53,8 +50,7 @@ Judge = Callable[[Call, Operation], Awaitable[None]]
 Audit = Callable[[Operation, Message], Awaitable[None]]
 
 HEADERS_MAX = 100
-"""Of a call. gRPC keeps each apart for as long as the call lives, so that a thousand empty ones cost as much
-as a request of a hundred KiB."""
+"""Per call. gRPC stores each header separately, so 1,000 empty ones cost as much as a 100 KiB request."""
 LEADER_PROBE_KEY = b"\x00"
 """Released client libraries read this key to wait for an election, whatever their permissions."""
 CARRIED_ANSWER_BYTES = 1 << 10
@@ -67,7 +63,7 @@ _PIPELINE = _OPERATIONS[pipeline_pb2.PipelineRequest]
 _UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
 """The only client stream. Its first request is admitted, and its handler reads the others."""
 _SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
-_OF_GRPC = Operation(
+_GRPC_OPERATION = Operation(
     name="gRPC",
     owners=(),
     resource=operation_pb2.RESOURCE_NODE,
@@ -76,15 +72,14 @@ _OF_GRPC = Operation(
     changes_state=False,
     is_repeatable=True,
 )
-"""What the services are that the contract has not: health and reflection."""
+"""The operation of gRPC's own services: health and reflection."""
 
 
 def admit(operation: Operation, request: Message, call: Call, count: int = 1) -> None:
-    """Lets an operation of a client in. Each passes here once with its request, whichever way it came; the
-    puts of a batch pass together, with the batch and their count, and so do its deletes. Raises
-    RequestError."""
+    """Checks the permissions, rate limit and feature level of an operation. Every operation passes here once;
+    the puts or deletes of a batch pass together, with their `count`. Raises RequestError."""
     call.meters.operations[operation.name] += count
-    _enter(operation, request, call)
+    _authorize(operation, request, call)
     if call.judgement is not None and call.judgement.pace is not None and operation.is_limited:
         call.judgement.pace.take(count)
     if operation.access == operation_pb2.ACCESS_NODE:
@@ -94,26 +89,26 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
 
 
 def admit_part(part: Message) -> None:
-    """Lets in what the running call carries: a command, an operation of a transaction, a frame. Raises
+    """Admits a part of the current call: a command, a transaction's operation or a stream's message. Raises
     RequestError."""
     admit(_OPERATIONS[type(part)], part, CALL.get())
 
 
-def _enter(operation: Operation, request: Message | None, call: Call) -> None:
-    if call.judgement is not None and operation is not _OF_GRPC:
+def _authorize(operation: Operation, request: Message | None, call: Call) -> None:
+    if call.judgement is not None and operation is not _GRPC_OPERATION:
         try:
             call.judgement.check(operation, request)
         except RequestError as refusal:
             _log_refusal(call, operation, refusal)
             raise
-    if operation.resource != operation_pb2.RESOURCE_NODE and (shut := call.shut()) is not None:
-        raise shut
+    if operation.resource != operation_pb2.RESOURCE_NODE and (refused := call.shut()) is not None:
+        raise refused
     if operation.since and operation.since > (level := call.level()):
         raise levels.too_low(operation.since, level)
 
 
 def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> None:
-    """Logs who was refused what: of end users, that it was one."""
+    """Logs a denied operation, without the ID of an end user."""
     if isinstance(call.judgement, Refused) and call.judgement.cause:
         # The cause is part of the event, so that the log's rate limit applies to each cause separately.
         event = f"refused: {call.judgement.cause}"
@@ -134,10 +129,10 @@ def _is_unprivileged_probe(operation: Operation, request: Message, call: Call) -
     return False
 
 
-async def _nothing_is_audited(_: Operation, __: Message) -> None: ...
+async def _no_audit(_: Operation, __: Message) -> None: ...
 
 
-async def _nobody_is_asked(_: Call, __: Operation) -> None: ...
+async def _no_authentication(_: Call, __: Operation) -> None: ...
 
 
 class CarriedContext:
@@ -147,8 +142,8 @@ class CarriedContext:
 
 
 class Gate(grpc.GenericRpcHandler):
-    """Stands for a server in `add_...Servicer_to_server`, and is that server's one handler: gRPC waits for
-    the next call of every registered method apart, which costs each call as much as there are methods."""
+    """The only handler of a gRPC server. It is passed to `add_...Servicer_to_server` in place of the server,
+    because gRPC polls each registered method separately, which slows down every call."""
 
     def __init__(
         self,
@@ -156,28 +151,27 @@ class Gate(grpc.GenericRpcHandler):
         *,
         shut: Callable[[], RequestError | None] = lambda: None,
         level: Callable[[], int] = lambda: levels.OWN.level_max,
-        judge: Judge = _nobody_is_asked,
-        audit: Audit = _nothing_is_audited,
+        judge: Judge = _no_authentication,
+        audit: Audit = _no_audit,
         on_storage_error: Callable[[StorageError], None],
     ) -> None:
-        """`shut`: what every operation is answered just now, but for those about the node itself. `level`:
-        the feature level of the cluster. `judge`: what a caller shows, and may do. `audit`: remembers what
-        is asked of operations that want it. `on_storage_error`: the disk failed under a request, and the node
-        must stop."""
+        """`shut` returns the error for all operations except those about the node, if there is one. `level`
+        returns the feature level. `judge` authenticates a call. `audit` records an audited operation.
+        `on_storage_error` stops the node."""
         self.calls = Calls(shut, level)
-        self._judge = judge
+        self._authenticate = judge
         self._audit = audit
         self._on_storage_error = on_storage_error
         self.names: list[str] = []
-        """Full names of the services, in the order in which they were added."""
+        """The full names of the services, in registration order."""
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
-        self._unknown = self._refusing(RequestError.of(Reason.UNIMPLEMENTED))
+        self._unimplemented = self._failing_handler(RequestError.of(Reason.UNIMPLEMENTED))
         what = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
-        self._overladen = self._refusing(RequestError(Reason.INVALID_ARGUMENT, what))
+        self._too_many_headers = self._failing_handler(RequestError(Reason.INVALID_ARGUMENT, what))
         server.add_generic_rpc_handlers((self,))
 
     def add_generic_rpc_handlers(self, _: object) -> None:
-        """Does nothing: the generated code names each method in its other call."""
+        """Does nothing: the generated code also calls `add_registered_method_handlers`."""
 
     def add_registered_method_handlers(
         self, service: str, handlers: Mapping[str, grpc.RpcMethodHandler[Any, Any]]
@@ -185,54 +179,54 @@ class Gate(grpc.GenericRpcHandler):
         """Adds a service. Called by the generated code. Raises MissingRowError."""
         self.names.append(service)
         for method, handler in handlers.items():
-            self._handlers[f"/{service}/{method}"] = self._guarded(f"{service}.{method}", handler)
+            self._handlers[f"/{service}/{method}"] = self._wrap_handler(f"{service}.{method}", handler)
 
     def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any]:
         """Returns the handler of a call. Called by gRPC."""
         if len(details.invocation_metadata) > HEADERS_MAX:
-            return self._overladen
-        return self._handlers.get(details.method, self._unknown)
+            return self._too_many_headers
+        return self._handlers.get(details.method, self._unimplemented)
 
     def handler(self, path: str) -> Any:
         """Returns the handler of a call that another cell forwards."""
-        return self._handlers.get(path, self._unknown)
+        return self._handlers.get(path, self._unimplemented)
 
     def unary(self, path: str) -> UnaryBehavior:
-        """Returns what serves a unary call of the contract that another call carries, or refuses it."""
+        """Returns the handler of a unary call inside a BatchCall, or one that refuses it."""
         handler: Any = self._handlers.get(path)
         is_served = handler is not None and not handler.response_streaming and path.startswith("/kvraft.")
         is_served = is_served and not path.endswith(f"/{_UPLOAD.name}")
-        return cast(UnaryBehavior, handler.stream_unary if is_served else self._unknown.stream_stream)
+        return cast(UnaryBehavior, handler.stream_unary if is_served else self._unimplemented.stream_stream)
 
-    def _refusing(self, error: RequestError) -> grpc.RpcMethodHandler[Any, Any]:
-        """Returns the handler of calls that are not served."""
+    def _failing_handler(self, error: RequestError) -> grpc.RpcMethodHandler[Any, Any]:
+        """Returns a handler that fails every call with `error`."""
 
         async def refuse(_: object, __: Context) -> None:
             raise error.with_traceback(None)
 
         handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(
-            self._answering_errors("refused", refuse, is_timed=False)
+            self._with_status("refused", refuse, is_timed=False)
         )
         return handler
 
-    def _guarded(self, name: str, handler: Any) -> grpc.RpcMethodHandler[Any, Any]:
-        operation = of_rpc(name) if name.startswith("kvraft.") else _OF_GRPC
+    def _wrap_handler(self, name: str, handler: Any) -> grpc.RpcMethodHandler[Any, Any]:
+        operation = of_rpc(name) if name.startswith("kvraft.") else _GRPC_OPERATION
         decode, encode = _decoder(name, handler.request_deserializer), handler.response_serializer
         if not handler.response_streaming:
             serve = self._unary(operation, handler.unary_unary or handler.stream_unary, decode, encode)
             return grpc.stream_unary_rpc_method_handler(serve)
         if handler.request_streaming:
-            serve = self._streams(operation, handler.stream_stream)
-            return grpc.stream_stream_rpc_method_handler(serve, decode, _bytes_or(encode))
-        serve = self._stream(operation, handler.unary_stream, decode)
-        return grpc.stream_stream_rpc_method_handler(serve, None, _bytes_or(encode))
+            serve = self._bidirectional_stream(operation, handler.stream_stream)
+            return grpc.stream_stream_rpc_method_handler(serve, decode, _encoder(encode))
+        serve = self._server_stream(operation, handler.unary_stream, decode)
+        return grpc.stream_stream_rpc_method_handler(serve, None, _encoder(encode))
 
-    async def _called(self, context: Context, operation: Operation, *, is_stream: bool = False) -> Call:
-        """Returns a call that begins, with what its caller may do. Raises RequestError."""
+    async def _begin_call(self, context: Context, operation: Operation, *, is_stream: bool = False) -> Call:
+        """Counts and authenticates a new call. Raises RequestError."""
         call = self.calls.enter(context)
         call.is_stream = is_stream
-        if operation is not _OF_GRPC:
-            await self._judge(call, operation)
+        if operation is not _GRPC_OPERATION:
+            await self._authenticate(call, operation)
         return call
 
     def _unary(self, operation: Operation, behavior: Behavior, decode: Decode, encode: Encode) -> Behavior:
@@ -240,7 +234,7 @@ class Gate(grpc.GenericRpcHandler):
         is_adapted = operation.name in old_clients.ADAPTED_RPCS
 
         async def serve(_: object, context: Context) -> bytes:
-            call = await self._called(context, operation)
+            call = await self._begin_call(context, operation)
             request = decode(await _read_one(context))
             call.verify()
             if not (is_probe := _is_unprivileged_probe(operation, request, call)):
@@ -266,62 +260,61 @@ class Gate(grpc.GenericRpcHandler):
                 redact(response, context)
             if is_adapted:
                 old_clients.adapt(response, context)
-            answer = encode(response)
-            if len(answer) > CARRIED_ANSWER_BYTES and not call.hold(_charge(answer, context)):
+            encoded = encode(response)
+            if len(encoded) > CARRIED_ANSWER_BYTES and not call.hold(_charged_bytes(encoded, context)):
                 raise not_kept(call, reads_only=not operation.changes_state)
-            return answer
+            return encoded
 
-        return self._answering_errors(operation.name, serve, is_timed=operation != _UPLOAD)
+        return self._with_status(operation.name, serve, is_timed=operation != _UPLOAD)
 
-    def _stream(self, operation: Operation, behavior: Behavior, decode: Decode) -> Behavior:
-        """Returns the handler of a call that answers one request with a stream."""
+    def _server_stream(self, operation: Operation, behavior: Behavior, decode: Decode) -> Behavior:
+        """Returns the handler of a server-streaming method."""
 
         async def serve(_: object, context: Context) -> None:
             try:
-                call = await self._called(context, operation, is_stream=True)
+                call = await self._begin_call(context, operation, is_stream=True)
                 self.calls.streams.add(call)
                 request = decode(await _read_one(context))
                 call.verify()
-                admit(operation, request, call, 1 if operation.access else 0)  # else its parts count
+                admit(operation, request, call, 1 if operation.access else 0)  # or its parts are counted
             except RequestError as refusal:
-                raise _unread(refusal) from None
+                raise _marked_unread(refusal) from None
             if operation.is_audited:
                 await self._audit(operation, request)
             await _send_headers(context)
-            await _answer(behavior(request, context), context)
+            await _write_responses(behavior(request, context), context)
 
-        return self._answering_errors(operation.name, serve, is_timed=False)
+        return self._with_status(operation.name, serve, is_timed=False)
 
-    def _streams(self, operation: Operation, behavior: Behavior) -> Behavior:
-        """Returns the handler of a call that answers a stream with a stream, and admits what it reads."""
+    def _bidirectional_stream(self, operation: Operation, behavior: Behavior) -> Behavior:
+        """Returns the handler of a bidirectional method. `behavior` admits each message that it reads."""
 
         async def serve(requests: Any, context: Context) -> None:
             try:
-                call = await self._called(context, operation, is_stream=True)
-                _enter(operation, None, call)
+                call = await self._begin_call(context, operation, is_stream=True)
+                _authorize(operation, None, call)
             except RequestError as refusal:
-                raise _unread(refusal) from None
+                raise _marked_unread(refusal) from None
             self.calls.streams.add(call)
             await _send_headers(context)
             if operation == _PIPELINE:  # verifies each batch itself, and counts those in flight
                 await behavior(requests, context)
                 return
             try:
-                await _answer(behavior(_VerifiedRequests(requests, call), context), context)
+                await _write_responses(behavior(_VerifiedRequests(requests, call), context), context)
             except RequestError as error:
                 if operation.changes_state and error.reason in _SEND_FAILURES:
                     raise error.in_doubt() from None  # acknowledgements or renewals may be unconfirmed
                 raise
 
-        return self._answering_errors(operation.name, serve, is_timed=False)
+        return self._with_status(operation.name, serve, is_timed=False)
 
-    def _answering_errors(self, name: str, serve: Behavior, *, is_timed: bool) -> Behavior:
-        """Returns a handler whose exceptions become statuses. Cancellation passes: the caller is gone. Calls
-        are counted by `name`.
+    def _with_status(self, name: str, serve: Behavior, *, is_timed: bool) -> Behavior:
+        """Wraps a handler to record metrics under `name` and to convert exceptions to statuses. Cancellation
+        by the client propagates.
 
-        Its frames go when it ends its call. gRPC keeps the exception of an abort with the call, until a
-        collection, which is rare (`kvraft.server.main`); its traceback would keep the frames, and these the
-        request and the answer."""
+        Tracebacks are cleared. gRPC keeps an abort's exception until the next garbage collection, which is
+        rare (`kvraft.server.main`), and its frames would keep the request and the response in memory."""
 
         meter = self.calls.meters.calls[name]
 
@@ -330,9 +323,9 @@ class Gate(grpc.GenericRpcHandler):
             outcome = GIVEN_UP
             try:
                 try:
-                    answer = await serve(requests, context)
+                    response = await serve(requests, context)
                     outcome = SUCCEEDED
-                    return answer
+                    return response
                 except grpc.aio.AbortError:
                     raise
                 except asyncio.CancelledError:
@@ -340,7 +333,7 @@ class Gate(grpc.GenericRpcHandler):
                         raise
                     outcome = call.ended_by.reason.name
                     status = _final_status(call.ended_by)
-                except Exception as error:  # noqa: BLE001 - whatever it is, its text must not reach the client
+                except Exception as error:  # noqa: BLE001 - its text must not reach the client
                     failure = request_error_of(error, self._on_storage_error, name)
                     outcome = failure.reason.name
                     status = _final_status(failure)
@@ -349,7 +342,7 @@ class Gate(grpc.GenericRpcHandler):
             except grpc.aio.AbortError as aborted:
                 del requests, context
                 aborted.__context__ = None
-                raise aborted.with_traceback(None)  # noqa: B904 - what came before it is what is let go of
+                raise aborted.with_traceback(None)  # noqa: B904 - chaining would keep the frames
             finally:
                 meter.end(outcome, running)
 
@@ -381,21 +374,20 @@ def _final_status(error: RequestError) -> grpc.Status:
     return to_status(visible_error(error.in_doubt() if is_in_doubt else error))
 
 
-def _charge(answer: bytes, context: object) -> int:
+def _charged_bytes(encoded: bytes, context: object) -> int:
     """Returns the bytes that a response is charged. HTTP/2's stream limit bounds the number of small
     responses, except for those of carried calls."""
-    return max(len(answer), SMALL_ANSWER_BYTES + 1) if isinstance(context, CarriedContext) else len(answer)
+    return max(len(encoded), SMALL_ANSWER_BYTES + 1) if isinstance(context, CarriedContext) else len(encoded)
 
 
-def _unread(refusal: RequestError) -> RequestError:
-    """Returns the refusal of a stream of which nothing was begun. A copy: others may be told the same amid
-    their streams."""
+def _marked_unread(refusal: RequestError) -> RequestError:
+    """Returns a copy of a refusal, marked to show that no request of the stream was processed."""
     metadata = {**refusal.metadata, UNREAD: "true"}
     return RequestError(refusal.reason, str(refusal), field=refusal.field, metadata=metadata)
 
 
 def parents_in(context: CallerContext) -> list[str]:
-    """Returns the trace that a call says it belongs to."""
+    """Returns the `traceparent` headers of a call."""
     return [str(value) for name, value in context.invocation_metadata() or () if name == "traceparent"]
 
 
@@ -407,14 +399,14 @@ async def _send_headers(context: Context) -> None:
         raise asyncio.CancelledError from None
 
 
-async def _answer(answering: Any, context: Context) -> None:
-    """Lets a handler answer: it writes by itself, or generates what is to be written."""
-    if inspect.isasyncgen(answering):
-        async for response in answering:
+async def _write_responses(responses: Any, context: Context) -> None:
+    """Runs a streaming handler, which either writes its responses or yields them."""
+    if inspect.isasyncgen(responses):
+        async for response in responses:
             CALL.get().verify()
             await context.write(response)
     else:
-        await answering
+        await responses
 
 
 async def _read_one(context: Context) -> bytes:
@@ -425,7 +417,7 @@ async def _read_one(context: Context) -> bytes:
 
 
 def _decoder(name: str, decode: Decode | None) -> Decode:
-    """Returns what decodes a message that a method is sent; `name` is the method's."""
+    """Returns a request decoder that raises RequestError. `name` is the method's."""
     if decode is None:
         return lambda raw: raw
 
@@ -439,13 +431,13 @@ def _decoder(name: str, decode: Decode | None) -> Decode:
     return decoded
 
 
-def _bytes_or(encode: Encode | None) -> Encode:
-    """Returns what encodes a response, unless that is encoded already (`kvraft.rpc.sending`)."""
+def _encoder(encode: Encode | None) -> Encode:
+    """Returns a response encoder that passes encoded responses through (`kvraft.rpc.sending`)."""
     if encode is None:
         return lambda response: response
     return lambda response: response if isinstance(response, bytes) else encode(response)
 
 
 def not_kept(call: Call, *, reads_only: bool) -> RequestError:
-    """Returns the error for a response that its connection has no room for."""
+    """Returns the error for a response that exceeds its connection's limit of unread bytes."""
     return errors.overloaded(call.refusal()) if reads_only else errors.answer_not_kept(call.refusal())

@@ -1,10 +1,8 @@
-"""The queues, the batches under way, and the stream of one client.
+"""The queued calls, the batches in flight and the Pipeline stream of one client.
 
-This is no call whose attempts could be counted (`attempts`), so it goes from node to node by itself: it has
-no deadline, but each of its calls has one; it fails none of them with its stream, since what may have been
-applied has a number and goes on at the next node, and everything else can travel anew; and it leaves a node
-that works when the leader is elsewhere. After which failures it goes on, and how long it rests when all nodes
-have failed, is the same.
+The stream has its own failover loop instead of `attempts`, because only its calls have deadlines. A broken
+stream fails no call: a batch that may have been applied is resent under its request ID, and other calls are
+queued again. The stream also leaves a healthy node to follow the leader.
 """
 
 from __future__ import annotations
@@ -46,31 +44,32 @@ from kvraft.v1 import pipeline_pb2
 
 _PIPELINE = Method("/kvraft.v1.PipelineService/Pipeline", pipeline_pb2.PipelineResponse.FromString)
 BATCHES_MAX = 2
-"""Of a kind, under way: one on the disks while the next one travels. More would only be smaller."""
+"""Write batches in flight, and read batches: one is being committed while the next is sent. More would only
+be smaller."""
 BATCH_CALLS_MAX = 1_000
 SHARED_CALLS_MIN = 256
-"""Up to so many calls travel in one batch if they can; of more, each batch has its even share. Otherwise one
-batch would have nearly all of a crowd for ever, since those who are answered together call again together,
-and the client would rest while the nodes work, and they while it does."""
+"""Up to this many calls go in one batch; more are split evenly. Callers that are answered together call again
+together, so one batch would otherwise keep nearly all of them, and the client and the nodes would take turns
+idling."""
 BATCH_BYTES_MAX = 1 << 20
-"""A single larger call still goes, alone."""
+"""A larger call is sent alone."""
 
 CallT = TypeVar("CallT", WriteCall, ReadCall)
 Failure = Callable[[str, bool], KvraftError]
-"""What went wrong, as the error of a call of this name that writes, or does not."""
+"""Builds the error for a call, given its name and whether it writes."""
 
 
-class _Frames:
-    """The requests of one stream. (Not a generator: gRPC lets go of it at any moment.)"""
+class _Requests:
+    """The request iterator of one stream. It is no generator, because gRPC may drop it at any time."""
 
     __slots__ = ("_next", "is_over")
 
-    def __init__(self, next_frame: Callable[[_Frames], Awaitable[pipeline_pb2.PipelineRequest]]) -> None:
-        self._next = next_frame
+    def __init__(self, next_request: Callable[[_Requests], Awaitable[pipeline_pb2.PipelineRequest]]) -> None:
+        self._next = next_request
         self.is_over = False
-        """Set when the stream is left: whoever still waits for a request of it must not get one."""
+        """Set when the stream ends, so that a pending `__anext__` takes no further batch."""
 
-    def __aiter__(self) -> _Frames:
+    def __aiter__(self) -> _Requests:
         return self
 
     async def __anext__(self) -> pipeline_pb2.PipelineRequest:
@@ -78,58 +77,57 @@ class _Frames:
 
 
 class BatchStream:
-    """What the calls of a client share: see `pipeline`. Nobody waits for its tasks, but each call for its
-    own end; whatever becomes of a task, the next call or look begins it anew."""
+    """Batches the calls of a client (see `pipeline`). Callers wait only for their own calls. If the
+    background task ends, the next call or periodic check restarts it."""
 
     def __init__(self, failover: Failover, leader: Leader, *, registers: bool, keyed: bool = False) -> None:
         self._failover = failover
         self._registers = registers and not keyed
         self._keyed = keyed
-        self._registration = Registration(failover, self._registered)
+        self._registration = Registration(failover, self._on_registered)
         self._leader = leader
         self.writes: deque[WriteCall] = deque()
         self.reads: deque[ReadCall] = deque()
-        """In which calls wait."""
-        self._under_way: dict[int, Batch] = {}
+        """Calls that are in no batch yet."""
+        self._in_flight: dict[int, Batch] = {}
         self._next_tag = 1
-        self._enough = 1
-        """So many calls that wait are a batch, while another one is under way."""
+        self._calls_min = 1
+        """The queued calls that justify a batch while another is in flight."""
         self._due = asyncio.Event()
-        """Set when a batch may be made, or the stream be left."""
-        self._leave = False
-        self._rounds = 0
-        """Failures in a row."""
+        """Set when a batch may be due, or the stream should end."""
+        self._must_reconnect = False
+        self._failed_streams = 0
+        """Consecutive streams that have failed."""
         self._failure: Failure | None = None
-        """The last one."""
-        self._strangers: set[str] = set()
-        """Endpoints that do not serve clients, as far as they last said."""
+        """The latest failure."""
+        self._unimplemented: set[str] = set()
+        """Endpoints whose last response was UNIMPLEMENTED."""
         self._resend: deque[Batch] = deque()
-        """Under way already when the stream was opened, and not yet sent again."""
+        """Batches from earlier streams that this one has yet to send."""
         self._silent_since_s: float | None = None
-        """Since when something is under way over this stream and nothing comes."""
+        """Since when this stream has been waiting for a response."""
         self._stream: grpc.aio.StreamStreamCall[Message, pipeline_pb2.PipelineResponse] | None = None
-        self._runner = BackgroundTask("kvraft-pipeline", self._run, self._ran)
-        self._deadlines = Deadlines[WriteCall | ReadCall](self._expire, self._look_after)
+        self._runner = BackgroundTask("kvraft-pipeline", self._run, self._on_task_end)
+        self._deadlines = Deadlines[WriteCall | ReadCall](self._expire, self._check)
         self.waiting = self._deadlines.waiting
-        """All calls whose callers wait."""
+        """All calls that have not ended."""
         self._is_closing = False
         self.cell_id: int | None = None
         """The cell whose calls it carries, with direct routing."""
 
     def add(self, queue: deque[CallT], call: CallT, now_s: float) -> None:
-        """Puts a call into one of the queues, for somebody who waits for it from now on. Raises
-        ClientClosed."""
+        """Queues a call and starts its deadline. Raises ClientClosed."""
         if self._is_closing:
             raise ClientClosed
         self._deadlines.add(call, now_s)
         queue.append(call)
-        if len(queue) in (1, self._enough):  # otherwise one before it has said so
+        if len(queue) in (1, self._calls_min):  # otherwise an earlier call has done this
             self._due.set()
             self._runner.want()
 
     async def close(self) -> None:
-        """Ends what is under way, and gives the client's number back."""
-        self._is_closing = True  # whoever calls meanwhile would begin everything anew
+        """Fails all calls and unregisters the client."""
+        self._is_closing = True  # a new call would restart the task
         self._deadlines.close()
         await self._runner.stop()
         for call in self.waiting:
@@ -138,10 +136,10 @@ class BatchStream:
 
     # --- calls --------------------------------------------------------------------------------
 
-    def _look_after(self, now_s: float) -> bool:
-        """Forgets what nobody waits for, notices a node that does not answer, and sees to it that somebody
-        works. Whether there is still something."""
-        for batch in list(self._under_way.values()):
+    def _check(self, now_s: float) -> bool:
+        """Drops abandoned calls and batches, leaves an unresponsive node and restarts the background task.
+        Returns whether any call remains."""
+        for batch in list(self._in_flight.values()):
             if all(call.done.done() for call in batch.calls):
                 self._end(batch)
         for queue in (self.writes, self.reads):
@@ -151,21 +149,23 @@ class BatchStream:
             self._silent_since_s is not None
             and now_s - self._silent_since_s > self._failover.timeout_s / 2
             and len(self._failover.addresses) > 1
-            and not self._holds_doubtful()
+            and not self._has_unrepeatable()
         ):
-            self._leave = True
+            self._must_reconnect = True
             if self._stream is not None:
                 self._stream.cancel()
-        is_wanted = bool(self.writes or self.reads or self._under_way)
-        if is_wanted:
+        has_calls = bool(self.writes or self.reads or self._in_flight)
+        if has_calls:
             self._runner.want()
-        return is_wanted
+        return has_calls
 
     def _expire(self, call: WriteCall | ReadCall) -> None:
-        """Ends a call whose time is up."""
-        call.fail(self._too_late(call, maybe_applied=call.batch is not None and call.batch.maybe_applied))
+        """Fails a call that has timed out."""
+        call.fail(
+            self._timeout_error(call, maybe_applied=call.batch is not None and call.batch.maybe_applied)
+        )
 
-    def _too_late(self, call: WriteCall | ReadCall, *, maybe_applied: bool) -> KvraftError:
+    def _timeout_error(self, call: WriteCall | ReadCall, *, maybe_applied: bool) -> KvraftError:
         writes = isinstance(call, WriteCall)
         failure = None if self._failure is None else self._failure(call.name, writes)
         waited = f"{call.name} timed out after {call.timeout_s:g} s."
@@ -199,43 +199,43 @@ class BatchStream:
         return None
 
     def _is_due(self, waiting: Sized, kind: type[Batch]) -> bool:
-        """Returns whether the next batch of a kind is to leave. A few calls wait for the many that are under
-        way, or for more: a batch costs the nodes as much as dozens of its calls."""
-        under_way = self._sizes(kind)
-        self._enough = -(-sum(under_way) // 2)
-        return len(under_way) < BATCHES_MAX and len(waiting) >= self._enough
+        """Returns whether to send the next batch of a kind. A few calls wait behind a large batch, because a
+        batch costs a node as much as dozens of calls."""
+        in_flight = self._sizes(kind)
+        self._calls_min = -(-sum(in_flight) // 2)
+        return len(in_flight) < BATCHES_MAX and len(waiting) >= self._calls_min
 
     def _sizes(self, kind: type[Batch]) -> list[int]:
         """Returns the number of calls in each batch that counts toward `BATCHES_MAX`."""
         return [
             len(each.calls)
-            for each in self._under_way.values()
+            for each in self._in_flight.values()
             if isinstance(each, kind) and not each.is_stalled
         ]
 
     def _begin(self, batch: Batch) -> Batch:
         self._next_tag += 1
-        self._under_way[batch.tag] = batch
+        self._in_flight[batch.tag] = batch
         for call in batch.calls:
             call.batch = batch
         return batch
 
     def _end(self, batch: Batch) -> None:
-        self._under_way.pop(batch.tag, None)
+        self._in_flight.pop(batch.tag, None)
         if isinstance(batch, WriteBatch) and batch.number is not None:
             self._registration.ended(batch.number)
         self._due.set()
 
-    def _share(self, waiting: Sized, kind: type[Batch]) -> int:
-        """Returns how many of those that wait the next batch of a kind may have."""
-        under_way = sum(self._sizes(kind))
-        even = -(-(len(waiting) + under_way) // BATCHES_MAX)
+    def _calls_max(self, waiting: Sized, kind: type[Batch]) -> int:
+        """Returns the maximum number of calls in the next batch of a kind."""
+        in_flight = sum(self._sizes(kind))
+        even = -(-(len(waiting) + in_flight) // BATCHES_MAX)
         return min(BATCH_CALLS_MAX, max(SHARED_CALLS_MIN, even))
 
     def _take_writes(self) -> list[WriteCall]:
         taken: list[WriteCall] = []
         size_bytes = 0
-        calls_max = self._share(self.writes, WriteBatch)
+        calls_max = self._calls_max(self.writes, WriteBatch)
         while self.writes and len(taken) < calls_max:
             call = self.writes[0]
             size_bytes += call.size_bytes
@@ -247,10 +247,10 @@ class BatchStream:
         return taken
 
     def _take_reads(self) -> list[ReadCall]:
-        """Reads of one consistency."""
+        """Takes consecutive reads with the same consistency."""
         taken: list[ReadCall] = []
         size_bytes = 0
-        calls_max = self._share(self.reads, ReadBatch)
+        calls_max = self._calls_max(self.reads, ReadBatch)
         while self.reads and len(taken) < calls_max:
             call = self.reads[0]
             size_bytes += len(call.key)
@@ -261,7 +261,7 @@ class BatchStream:
                 taken.append(call)
         return taken
 
-    def _registered(self, failure: KvraftError | None) -> None:
+    def _on_registered(self, failure: KvraftError | None) -> None:
         if failure is not None and is_retried(failure) and failure.reason != UNIMPLEMENTED:
             self._failure = lambda name, _: Unavailable(
                 f"{name} was not applied: the client could not register with the cluster. {failure}",
@@ -272,88 +272,86 @@ class BatchStream:
                 self.writes.popleft().fail(failure)
         self._due.set()
 
-    def _ran(self, failure: BaseException | None) -> None:
-        """Streams never end by themselves. What was cancelled begins anew; what ended them otherwise is a
-        bug, of which callers must hear."""
+    def _on_task_end(self, failure: BaseException | None) -> None:
+        """Handles the end of the background task. Anything but cancellation is a bug, and fails all calls."""
         if not isinstance(failure, asyncio.CancelledError):
-            self._give_up(lambda name, writes: broken(name, failure, writes=writes))
+            self._fail_all(lambda name, writes: broken(name, failure, writes=writes))
 
     # --- the stream ---------------------------------------------------------------------------
 
     async def _run(self) -> None:
-        """Streams, one after the other, for as long as the client is open."""
+        """Opens one stream after another until the client is closed."""
         while True:
-            while not (self.writes or self.reads or self._under_way):
+            while not (self.writes or self.reads or self._in_flight):
                 self._due.clear()
                 await self._due.wait()
             endpoint = self._failover.endpoint
-            await self._use(endpoint)
+            await self._run_stream(endpoint)
             task = asyncio.current_task()
             if task is not None and task.cancelling():
-                # gRPC took the cancellation for the end of its call.
+                # gRPC swallowed the cancellation as the end of its call.
                 raise asyncio.CancelledError
-            if len(self._strangers) == len(set(self._failover.addresses)) and self._failure is not None:
-                self._strangers.clear()
-                self._give_up(self._failure)
+            if len(self._unimplemented) == len(set(self._failover.addresses)) and self._failure is not None:
+                self._unimplemented.clear()
+                self._fail_all(self._failure)
             if not self._leader.move():
                 self._leader.leave(endpoint)
                 self._failover.leave(endpoint)
-                self._rounds += 1
-                if self._rounds % len(self._failover.addresses) == 0:
+                self._failed_streams += 1
+                if self._failed_streams % len(self._failover.addresses) == 0:
                     await asyncio.sleep(
-                        pause_s(self._rounds // len(self._failover.addresses), self._failover.rng)
+                        pause_s(self._failed_streams // len(self._failover.addresses), self._failover.rng)
                     )
 
-    async def _use(self, endpoint: Endpoint) -> None:
-        """Sends batches over one stream, until it is left or breaks."""
-        self._leave = False
+    async def _run_stream(self, endpoint: Endpoint) -> None:
+        """Sends batches on one stream until it ends."""
+        self._must_reconnect = False
         self._silent_since_s = None
-        self._resend = deque(self._under_way.values())
-        frames = _Frames(self._next_frame)
-        self._stream = endpoint.bidirectional(_PIPELINE, frames)
+        self._resend = deque(self._in_flight.values())
+        requests = _Requests(self._next_request)
+        self._stream = endpoint.bidirectional(_PIPELINE, requests)
         try:
-            await self._listen(self._stream, endpoint)
+            await self._receive(self._stream, endpoint)
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if task is None or task.cancelling():
                 raise
-            # Left, or cancelled by somebody who cancelled gRPC's own tasks.
+            # The stream was left, or the application cancelled gRPC's own tasks.
         except grpc.aio.AioRpcError as status:
             self._failure = partial(_of_status, status, endpoint.address)
             failure = self._failure("Pipeline", True)
             if never_arrived(status, failure.reason):
-                for batch in self._under_way.values():
+                for batch in self._in_flight.values():
                     batch.refused(maybe_applied=False)
             if failure.reason == UNIMPLEMENTED:
-                self._strangers.add(endpoint.address)
+                self._unimplemented.add(endpoint.address)
             elif not is_retried(self._failure("Pipeline", False)):
-                self._give_up(self._failure)
+                self._fail_all(self._failure)
         finally:
-            frames.is_over = True
+            requests.is_over = True
             self._silent_since_s = None
             self._stream.cancel()
             self._due.set()
-            self._sort_out()
+            self._on_stream_end()
 
-    def _sort_out(self) -> None:
-        """Keeps of what is under way, when its stream has ended, only what goes out again as it is: batches
-        that may have been applied, and have a number. One that was certainly not applied is taken apart, and
-        its calls wait for another: whoever gives up meanwhile is told so, and must not be sent again for the
-        sake of the others. What may have been applied and has no number ends."""
-        for batch in reversed(list(self._under_way.values())):  # the calls of the first are to be first again
+    def _on_stream_end(self) -> None:
+        """Handles the batches in flight when their stream has ended. One that may have been applied is kept
+        for resending if it has a request ID, and fails otherwise. The calls of the others are queued again,
+        so that a call which then times out as not applied is never sent."""
+        for batch in reversed(list(self._in_flight.values())):  # requeuing prepends
             batch.lost()
             if not batch.maybe_applied:
                 self._end(batch)
                 self._requeue(batch.calls)
             elif batch.ends_in_doubt:
                 for call in batch.calls:
-                    call.fail(self._too_late(call, maybe_applied=True))
+                    call.fail(self._timeout_error(call, maybe_applied=True))
                 self._end(batch)
 
-    async def _next_frame(self, frames: _Frames) -> pipeline_pb2.PipelineRequest:
-        while not frames.is_over:
+    async def _next_request(self, requests: _Requests) -> pipeline_pb2.PipelineRequest:
+        while not requests.is_over:
             batch = self._resend.popleft() if self._resend else self._next_batch()
-            if batch is not None and batch.tag in self._under_way:
+            if batch is not None and batch.tag in self._in_flight:
                 if self._silent_since_s is None:
                     self._silent_since_s = asyncio.get_running_loop().time()
                 batch.sent()
@@ -363,32 +361,32 @@ class BatchStream:
                 await self._due.wait()
         raise StopAsyncIteration
 
-    async def _listen(
+    async def _receive(
         self,
         call: grpc.aio.StreamStreamCall[Message, pipeline_pb2.PipelineResponse],
         endpoint: Endpoint,
     ) -> None:
         # Not `async for`: at shutdown, the event loop would try to close gRPC's generator while it runs.
         while isinstance(response := await call.read(), pipeline_pb2.PipelineResponse):
-            batch = self._under_way.get(response.tag)
+            batch = self._in_flight.get(response.tag)
             if batch is None:
-                pass  # nobody waits any more
+                pass  # all of its calls have ended
             elif response.HasField("error"):
-                self._refused(batch, response.error, endpoint.address)
+                self._on_batch_error(batch, response.error, endpoint.address)
             elif response.interim:
                 batch.is_stalled = True
                 batch.answered(response, endpoint.address)
                 self._due.set()
             elif (outage := self._outage(response)) is not None:
-                self._refused(batch, outage, endpoint.address)
+                self._on_batch_error(batch, outage, endpoint.address)
             else:
-                self._rounds = 0
-                self._strangers.clear()
+                self._failed_streams = 0
+                self._unimplemented.clear()
                 self._end(batch)
                 self._requeue(batch.answered(response, endpoint.address))
                 self._leader.heard(response.header, endpoint)
-            self._silent_since_s = asyncio.get_running_loop().time() if self._under_way else None
-            if self._leave or (self._leader.is_elsewhere and not self._holds_doubtful()):
+            self._silent_since_s = asyncio.get_running_loop().time() if self._in_flight else None
+            if self._must_reconnect or (self._leader.is_elsewhere and not self._has_unrepeatable()):
                 return
 
     def _outage(self, response: pipeline_pb2.PipelineResponse) -> pipeline_pb2.PipelineError | None:
@@ -398,41 +396,41 @@ class BatchStream:
         if not response.results or not all("cell_id" in each.error.metadata for each in response.results):
             return None
         errors = [each.error for each in response.results]
-        is_alone = len(self._under_way) == 1 and not (self.writes or self.reads)
+        is_alone = len(self._in_flight) == 1 and not (self.writes or self.reads)
         if is_alone or all(each.metadata["cell_id"] == str(self.cell_id) for each in errors):
             return max(errors, key=lambda error: error.maybe_applied)
         return None
 
-    def _holds_doubtful(self) -> bool:
-        """Returns whether something would be of unknown outcome if the stream was left."""
-        return any(batch.ends_in_doubt for batch in self._under_way.values())
+    def _has_unrepeatable(self) -> bool:
+        """Returns whether ending the stream would leave a write's outcome unknown."""
+        return any(batch.ends_in_doubt for batch in self._in_flight.values())
 
-    def _refused(self, batch: Batch, error: pipeline_pb2.PipelineError, address: str) -> None:
-        # A refusal says nothing of an earlier attempt; only an answer to the number does.
-        is_open = batch.refused(maybe_applied=error.maybe_applied)
+    def _on_batch_error(self, batch: Batch, error: pipeline_pb2.PipelineError, address: str) -> None:
+        # Only a result for the request ID settles an earlier attempt; a refusal does not.
+        was_in_doubt = batch.refused(maybe_applied=error.maybe_applied)
         failure: Failure = partial(_of_batch, error, address)
-        is_forgotten = error.reason == "UNKNOWN_CLIENT" and isinstance(batch, WriteBatch)
-        is_over = error.reason in ANSWER_GONE and (is_open or batch.ends_in_doubt)
-        goes_on = (is_open and not is_forgotten) or is_retried(failure("Pipeline", batch.writes))
-        if goes_on and not is_over:
+        is_unknown_client = error.reason == "UNKNOWN_CLIENT" and isinstance(batch, WriteBatch)
+        is_over = error.reason in ANSWER_GONE and (was_in_doubt or batch.ends_in_doubt)
+        retries = (was_in_doubt and not is_unknown_client) or is_retried(failure("Pipeline", batch.writes))
+        if retries and not is_over:
             self._failure = failure
-            self._leave = True
+            self._must_reconnect = True
             return
         self._end(batch)
-        if isinstance(batch, WriteBatch) and batch.number is not None and is_forgotten:
+        if isinstance(batch, WriteBatch) and batch.number is not None and is_unknown_client:
             self._registration.lost(batch.number)
-            if is_open:
-                self._forgotten(batch)
+            if was_in_doubt:
+                self._fail_unregistered(batch)
             else:
                 self._requeue(batch.calls)
             return
-        guilty = batch.guilty_of(error)
-        for call in guilty:
+        rejected = batch.guilty_of(error)
+        for call in rejected:
             call.fail(failure(call.name, batch.writes))
-        self._requeue([call for call in batch.calls if call not in guilty])
+        self._requeue([call for call in batch.calls if call not in rejected])
 
     @staticmethod
-    def _forgotten(batch: WriteBatch) -> None:
+    def _fail_unregistered(batch: WriteBatch) -> None:
         for call in batch.calls:
             call.fail(
                 OutcomeUnknown(
@@ -443,8 +441,7 @@ class BatchStream:
             )
 
     def _requeue(self, calls: Sequence[WriteCall | ReadCall]) -> None:
-        """Puts calls that were not answered, and certainly not applied, before all others, if somebody still
-        waits for them."""
+        """Queues calls that were definitely not applied at the front, unless they have ended."""
         for call in reversed(calls):
             if call.done.done():
                 continue
@@ -456,10 +453,9 @@ class BatchStream:
         if calls:
             self._due.set()
 
-    def _give_up(self, failure: Failure) -> None:
-        """Fails every call where what answers is no kvraft node, or one that cannot serve: no use in trying
-        again."""
-        for batch in list(self._under_way.values()):
+    def _fail_all(self, failure: Failure) -> None:
+        """Fails every call, after an error that no retry can fix."""
+        for batch in list(self._in_flight.values()):
             for call in batch.calls:
                 call.fail(_in_doubt(failure(call.name, batch.writes), maybe_applied=batch.maybe_applied))
             self._end(batch)
@@ -470,8 +466,7 @@ class BatchStream:
 
 
 def _in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
-    """Returns the error of a call that was under way when its stream ended: "not applied" would be a
-    guess."""
+    """Returns the error of a call whose stream has ended, with an unknown outcome if it was in flight."""
     if maybe_applied and error.applied == "no":
         return OutcomeUnknown(
             f"{error} The write was in flight and may have been applied: read before writing again.",

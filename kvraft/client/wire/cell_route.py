@@ -76,30 +76,30 @@ class _CellStream(BatchStream):
         self._nodes = nodes
         if not self._is_streaming:
             self._failover, self._leader = nodes, nodes.leader
-        elif self._stream is not None and not self._holds_doubtful():
+        elif self._stream is not None and not self._has_unrepeatable():
             self._stream.cancel()
 
-    async def _use(self, endpoint: Endpoint) -> None:
+    async def _run_stream(self, endpoint: Endpoint) -> None:
         self._is_streaming = True
         try:
-            await super()._use(endpoint)
+            await super()._run_stream(endpoint)
         finally:
             self._is_streaming = False
             self.redirect(self._nodes)
 
     def _end(self, batch: Batch) -> None:
         super()._end(batch)
-        if self._failover is not self._nodes and not self._holds_doubtful():
-            self._leave = True
+        if self._failover is not self._nodes and not self._has_unrepeatable():
+            self._must_reconnect = True
 
     def _expire(self, call: WriteCall | ReadCall) -> None:
         super()._expire(call)
         self._on_timeout()
 
-    def _look_after(self, now_s: float) -> bool:
+    def _check(self, now_s: float) -> bool:
         if self._silent_since_s is not None and now_s - self._silent_since_s > PROBE_TIMEOUT_S:
             self._on_timeout()  # the cell may hang, and its shards may have moved since the last map
-        return super()._look_after(now_s)
+        return super()._check(now_s)
 
     def _next_batch(self) -> Batch | None:
         if self._wants_registration:
