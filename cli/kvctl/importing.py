@@ -358,5 +358,5 @@ def _warn_if_dropped(number: int, result: SendResult) -> None:
     """An accepted message may still miss some or all of its queues."""
     if full := [each.device_id for each in result.device_results or () if each.queue_full]:
         warn(f"line {number:,} was not queued for devices whose queues are full: {', '.join(full)}")
-    elif result.queued_devices == 0 and not result.duplicate:
+    elif result.queued_devices == 0 and not result.pending_members and not result.duplicate:
         warn(f"line {number:,} was accepted but not queued for any device ({result.outcome})")

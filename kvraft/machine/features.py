@@ -30,3 +30,15 @@ MOVED_BODIES = 3
 """A cell stores a group message once, and a move carries it along instead of copying it into each entry."""
 MOVES_WITHOUT_REWRITE = 3
 """The destination of a move rewrites its files only if the copy may hold data of an erased user."""
+CAUSAL_REVISIONS = 3
+"""A command's revision exceeds those of the cells that it read. A send with copies reads its sender's."""
+URGENT_DELIVERY = 3
+"""An outbox entry that a client waits for is previewed or applied early while its channel is paused."""
+INCARNATIONS = 3
+"""An effect for an erased user does not reach the next owner of the ID."""
+UNNUMBERED_ENTRIES = 3
+"""A late history entry does not renumber those after it."""
+DROP_COUNTS = 3
+"""A queue counts the messages that skip it, and a group send reports its members in other cells."""
+CROSS_CELL_MEDIA = 3
+"""A share excludes blockers in other cells, and a file briefly outlives its last share."""

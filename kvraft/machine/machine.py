@@ -25,8 +25,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands, plain, shards
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.cells import commands as cell_commands
-from kvraft.machine.cells import routing, shard_answers
-from kvraft.machine.cells.foreign import WithForeignRows
+from kvraft.machine.cells import foreign, routing, shard_answers
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
 from kvraft.machine.errors import UnknownCommandError
@@ -323,7 +322,7 @@ class Machine:
             case "user_data":
                 users = self._users(space)
                 if self.shards is not None:
-                    users.foreign = WithForeignRows(self._state, self.shards, command.foreign_rows)
+                    foreign.attach(users, self.shards, command)
                 done = user_data.apply(users, command.user_data)
                 if not isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._execute_in_steps(users, done)

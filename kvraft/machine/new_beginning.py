@@ -22,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.machine import features, keys, lease_commands, shards
+from kvraft.machine.cells import inbox
 from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.accounts import prekeys
@@ -45,6 +46,7 @@ def begin_anew(state: StateTransaction, revision: int, now_ms: int) -> None:
     sequences.raise_floor(users, revision)
     revocations.after_restore(users)
     media.after_restore(users)
+    inbox.after_restore(users)
     lease_commands.end_all(users)
     for row_key, row in _clients(state):
         state.delete(row_key, row)

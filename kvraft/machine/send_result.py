@@ -29,6 +29,10 @@ class SendResult:
         names = user_id.encode() + b"\0" + device_id.encode()
         self.packed += _DEVICE.pack(seq is None, seq or 0, len(names)) + names
 
+    def add_pending_members(self, count: int) -> None:
+        """Adds the number of a group's members in other cells, in the form of a device without a name."""
+        self.add_device("", count)
+
     def again(self) -> SendResult:
         """Returns the result for a duplicate of the message."""
         return SendResult(b"\x01" + self.packed[1:])
@@ -71,6 +75,9 @@ class SendResult:
             is_full, seq, names_bytes = _DEVICE.unpack_from(packed, at)
             at += _DEVICE.size + names_bytes
             member_id, _, device_id = packed[at - names_bytes : at].decode().partition("\0")
+            if not device_id:
+                response.pending_members = seq
+                continue
             response.device_results.add(
                 user_id=member_id or user_id, device_id=device_id, seq=seq, queue_full=is_full
             )

@@ -236,20 +236,22 @@ class SendMessageRequest(_message.Message):
     def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., deliver_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., collapse_key: _Optional[str] = ..., ephemeral: _Optional[bool] = ..., view: _Optional[_Union[SendView, str]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., keep_history: _Optional[bool] = ..., copy_to_sender: _Optional[bool] = ..., device_payloads: _Optional[_Iterable[_Union[DevicePayload, _Mapping]]] = ...) -> None: ...
 
 class SendMessageResponse(_message.Message):
-    __slots__ = ("header", "accept_time", "duplicate", "outcome", "device_results", "queued_devices")
+    __slots__ = ("header", "accept_time", "duplicate", "outcome", "device_results", "queued_devices", "pending_members")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ACCEPT_TIME_FIELD_NUMBER: _ClassVar[int]
     DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     DEVICE_RESULTS_FIELD_NUMBER: _ClassVar[int]
     QUEUED_DEVICES_FIELD_NUMBER: _ClassVar[int]
+    PENDING_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     accept_time: _timestamp_pb2.Timestamp
     duplicate: bool
     outcome: SendOutcome
     device_results: _containers.RepeatedCompositeFieldContainer[DeviceResult]
     queued_devices: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., duplicate: _Optional[bool] = ..., outcome: _Optional[_Union[SendOutcome, str]] = ..., device_results: _Optional[_Iterable[_Union[DeviceResult, _Mapping]]] = ..., queued_devices: _Optional[int] = ...) -> None: ...
+    pending_members: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., duplicate: _Optional[bool] = ..., outcome: _Optional[_Union[SendOutcome, str]] = ..., device_results: _Optional[_Iterable[_Union[DeviceResult, _Mapping]]] = ..., queued_devices: _Optional[int] = ..., pending_members: _Optional[int] = ...) -> None: ...
 
 class BatchSendMessagesRequest(_message.Message):
     __slots__ = ("requests", "request_id", "allow_partial")
@@ -548,7 +550,7 @@ class AcknowledgeMessagesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ..., ack_floor: _Optional[int] = ..., dead: _Optional[int] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("user_id", "device_id", "next_seq", "ack_floor", "live", "live_bytes", "acked", "expired", "collapsed", "dead", "purged", "scheduled", "dead_letters", "attempts", "skipped")
+    __slots__ = ("user_id", "device_id", "next_seq", "ack_floor", "live", "live_bytes", "acked", "expired", "collapsed", "dead", "purged", "scheduled", "dead_letters", "attempts", "skipped", "dropped")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     NEXT_SEQ_FIELD_NUMBER: _ClassVar[int]
@@ -564,6 +566,7 @@ class Queue(_message.Message):
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     next_seq: int
@@ -579,7 +582,8 @@ class Queue(_message.Message):
     dead_letters: int
     attempts: int
     skipped: int
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., next_seq: _Optional[int] = ..., ack_floor: _Optional[int] = ..., live: _Optional[int] = ..., live_bytes: _Optional[int] = ..., acked: _Optional[int] = ..., expired: _Optional[int] = ..., collapsed: _Optional[int] = ..., dead: _Optional[int] = ..., purged: _Optional[int] = ..., scheduled: _Optional[int] = ..., dead_letters: _Optional[int] = ..., attempts: _Optional[int] = ..., skipped: _Optional[int] = ...) -> None: ...
+    dropped: int
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., next_seq: _Optional[int] = ..., ack_floor: _Optional[int] = ..., live: _Optional[int] = ..., live_bytes: _Optional[int] = ..., acked: _Optional[int] = ..., expired: _Optional[int] = ..., collapsed: _Optional[int] = ..., dead: _Optional[int] = ..., purged: _Optional[int] = ..., scheduled: _Optional[int] = ..., dead_letters: _Optional[int] = ..., attempts: _Optional[int] = ..., skipped: _Optional[int] = ..., dropped: _Optional[int] = ...) -> None: ...
 
 class GetQueueRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "consistency", "min_revision")

@@ -36,7 +36,9 @@ def test_a_burst_about_a_large_message_does_not_carry_its_payload(
     reads, read_rows = [], SimulatedCells.read_rows
 
     async def counted(cells: SimulatedCells, cell_id: int, request: object) -> object:
-        reads.append(response := await read_rows(cells, cell_id, request))
+        response = await read_rows(cells, cell_id, request)
+        if request.without_contents:  # foreign rows, and not the outbox entries of the edits
+            reads.append(response)
         return response
 
     async def story(site: Site) -> None:

@@ -254,6 +254,8 @@ def _show_sent(settings: Settings, sent: SendResult) -> None:
     again = " (sent before)" if sent.duplicate else ""
     count = sent.queued_devices or 0
     devices = f" for {count} device{'s' if count > 1 else ''}" if count else ""
+    if pending := sent.pending_members:
+        devices += f", pending for {pending} member{'s' if pending > 1 else ''} in other cells"
     results = sent.device_results or ()
     full = [f"{each.user_id}/{each.device_id}" for each in results if each.queue_full]
     show(
@@ -266,6 +268,7 @@ def _show_sent(settings: Settings, sent: SendResult) -> None:
             "outcome": sent.outcome,
             "queued_devices": sent.queued_devices,
             "device_results": results,
+            "pending_members": sent.pending_members,
         },
         f"{sent.message_id}  {sent.outcome}{devices}{again}",
         notes=[f"the queue of {each} is full" for each in full],

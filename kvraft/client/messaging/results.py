@@ -67,6 +67,8 @@ class SendResult:
     """Per-device results of a direct message; None unless `for_service` was set."""
     queued_devices: int | None
     """Number of queues that received the message; None unless `for_service` was set."""
+    pending_members: int = 0
+    """Group members in other cells, whom the two fields above omit; 0 unless `for_service` was set."""
 
     @classmethod
     def of(cls, header: Header, message_id: str, response: message_pb2.SendMessageResponse) -> SendResult:
@@ -88,6 +90,7 @@ class SendResult:
             if is_told
             else None,
             response.queued_devices if is_told else None,
+            response.pending_members,
         )
 
 
@@ -151,6 +154,8 @@ class Queue:
     """Number of failed deliveries of the oldest message."""
     skipped: int = 0
     """Sequence numbers left out after a restore, or after the device was registered again."""
+    dropped: int = 0
+    """Accepted messages, receipts and events that the device did not get because its queue was full."""
 
     @classmethod
     def of(cls, queue: message_pb2.Queue) -> Queue:
@@ -170,6 +175,7 @@ class Queue:
             queue.dead_letters,
             queue.attempts,
             queue.skipped,
+            queue.dropped,
         )
 
 

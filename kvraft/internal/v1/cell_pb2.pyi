@@ -190,19 +190,21 @@ class ShardCommand(_message.Message):
     def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., step: _Optional[_Union[ShardCommand.Step, str]] = ..., rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., chunk: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., bodies: _Optional[_Iterable[_Union[ShardCommand.Body, _Mapping]]] = ...) -> None: ...
 
 class OutboxEntry(_message.Message):
-    __slots__ = ("source", "destination", "seq", "effect")
+    __slots__ = ("source", "destination", "seq", "effect", "is_urgent")
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     DESTINATION_FIELD_NUMBER: _ClassVar[int]
     SEQ_FIELD_NUMBER: _ClassVar[int]
     EFFECT_FIELD_NUMBER: _ClassVar[int]
+    IS_URGENT_FIELD_NUMBER: _ClassVar[int]
     source: int
     destination: int
     seq: int
     effect: Effect
-    def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ...) -> None: ...
+    is_urgent: bool
+    def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "erasure", "log_floor_request", "log_floor")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "erasure", "log_floor_request", "log_floor")
     class MediaShare(_message.Message):
         __slots__ = ("file", "object_name", "message", "row")
         FILE_FIELD_NUMBER: _ClassVar[int]
@@ -271,6 +273,7 @@ class Effect(_message.Message):
     CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     BODY_ID_FIELD_NUMBER: _ClassVar[int]
+    INCARNATIONS_FIELD_NUMBER: _ClassVar[int]
     ENQUEUE_FIELD_NUMBER: _ClassVar[int]
     KEEP_FOR_SENDER_FIELD_NUMBER: _ClassVar[int]
     MARKER_FIELD_NUMBER: _ClassVar[int]
@@ -292,6 +295,7 @@ class Effect(_message.Message):
     clock_ms: int
     message: bytes
     body_id: int
+    incarnations: _containers.RepeatedScalarFieldContainer[int]
     enqueue: Effect.Enqueue
     keep_for_sender: bool
     marker: Effect.Marker
@@ -308,4 +312,4 @@ class Effect(_message.Message):
     erasure: bool
     log_floor_request: str
     log_floor: Effect.LogFloor
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ...) -> None: ...
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ...) -> None: ...

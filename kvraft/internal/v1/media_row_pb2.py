@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"kvraft/internal/v1/media_row.proto\x12\x12kvraft.internal.v1\"\xa0\x01\n\x08MediaRow\x12\x13\n\x0bobject_name\x18\x01 \x01(\x0c\x12\x11\n\tmime_type\x18\x02 \x01(\t\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x0e\n\x06sha256\x18\x04 \x01(\x0c\x12\x11\n\tcreate_ms\x18\x05 \x01(\x04\x12\x11\n\texpire_ms\x18\x06 \x01(\x04\x12\x0e\n\x06\x64ue_ms\x18\x07 \x01(\x04\x12\x12\n\nreferences\x18\x08 \x01(\r\"V\n\rMediaShareRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0f\n\x07readers\x18\x02 \x03(\x0c\x12\x10\n\x08group_id\x18\x03 \x01(\t\x12\x10\n\x08\x65xcluded\x18\x04 \x03(\x0c\"2\n\rMediaUsageRow\x12\r\n\x05\x66iles\x18\x01 \x01(\x04\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\"1\n\rMediaStoreRow\x12\x10\n\x08store_id\x18\x01 \x01(\x0c\x12\x0e\n\x06marker\x18\x02 \x01(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"kvraft/internal/v1/media_row.proto\x12\x12kvraft.internal.v1\"\xbd\x01\n\x08MediaRow\x12\x13\n\x0bobject_name\x18\x01 \x01(\x0c\x12\x11\n\tmime_type\x18\x02 \x01(\t\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x0e\n\x06sha256\x18\x04 \x01(\x0c\x12\x11\n\tcreate_ms\x18\x05 \x01(\x04\x12\x11\n\texpire_ms\x18\x06 \x01(\x04\x12\x0e\n\x06\x64ue_ms\x18\x07 \x01(\x04\x12\x12\n\nreferences\x18\x08 \x01(\r\x12\x1b\n\x13withdrawn_create_ms\x18\t \x01(\x04\"l\n\rMediaShareRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0f\n\x07readers\x18\x02 \x03(\x0c\x12\x10\n\x08group_id\x18\x03 \x01(\t\x12\x10\n\x08\x65xcluded\x18\x04 \x03(\x0c\x12\x14\n\x0cis_unchecked\x18\x05 \x01(\x08\"2\n\rMediaUsageRow\x12\r\n\x05\x66iles\x18\x01 \x01(\x04\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\"1\n\rMediaStoreRow\x12\x10\n\x08store_id\x18\x01 \x01(\x0c\x12\x0e\n\x06marker\x18\x02 \x01(\x0c\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,11 +32,11 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.internal.v1.media_ro
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_MEDIAROW']._serialized_start=59
-  _globals['_MEDIAROW']._serialized_end=219
-  _globals['_MEDIASHAREROW']._serialized_start=221
-  _globals['_MEDIASHAREROW']._serialized_end=307
-  _globals['_MEDIAUSAGEROW']._serialized_start=309
-  _globals['_MEDIAUSAGEROW']._serialized_end=359
-  _globals['_MEDIASTOREROW']._serialized_start=361
-  _globals['_MEDIASTOREROW']._serialized_end=410
+  _globals['_MEDIAROW']._serialized_end=248
+  _globals['_MEDIASHAREROW']._serialized_start=250
+  _globals['_MEDIASHAREROW']._serialized_end=358
+  _globals['_MEDIAUSAGEROW']._serialized_start=360
+  _globals['_MEDIAUSAGEROW']._serialized_end=410
+  _globals['_MEDIASTOREROW']._serialized_start=412
+  _globals['_MEDIASTOREROW']._serialized_end=461
 # @@protoc_insertion_point(module_scope)

@@ -35,9 +35,13 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
     match kind := command.WhichOneof("command"):
         case "deliver":
             entry = command.deliver
-            failed = routing.MOVING if _hold_id(space) else routing.refusal(table, entry.destination, False)
-            if not (failed := failed or inbox.refusal(space, entry)):
-                yield from inbox.deliver(space, entry)
+            is_paused = bool(_hold_id(space))
+            steps = routing.refusal(table, entry.destination, False) or inbox.deliver(
+                space, entry, is_paused=is_paused
+            )
+            if isinstance(steps, Failed):
+                return routing.MOVING if is_paused else steps
+            yield from steps
         case "confirm":
             entry = command.confirm
             if not (failed := routing.refusal(table, entry.source, False)):

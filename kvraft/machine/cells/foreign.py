@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import shards
+from kvraft.internal.v1 import cell_pb2, command_pb2
+from kvraft.machine import features, shards
+from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history_rows
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
@@ -49,3 +50,11 @@ class WithForeignRows:
             return self._state.scan(start, end, reverse=reverse)
         found = [row for row in self._rows.items() if start <= row[0] and (end is None or row[0] < end)]
         return iter(sorted(found, reverse=reverse))
+
+
+def attach(space: UserSpace, table: bytes, command: command_pb2.Command) -> None:
+    """Gives a command access to its foreign rows, and a revision that follows them."""
+    space.foreign = WithForeignRows(space.state, table, command.foreign_rows)
+    if command.foreign_revision and space.level >= features.CAUSAL_REVISIONS:
+        space.advance_to(command.foreign_revision + 1)
+        space.has_foreign_rows, space.lacks_foreign_rows = True, command.lacks_foreign_rows

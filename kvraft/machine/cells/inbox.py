@@ -1,22 +1,41 @@
 """Applies the entries of other shards' outboxes, each exactly once and in the order of its channel.
 
-04 <first slot of the destination> 06 <from 2>      the last entry applied
+    04 <first slot of the destination> 06 <from 2>      a `Position`
+
+An *urgent* entry is one that a client waits for. If a backup or an earlier entry keeps it from being applied,
+it is *received* instead, and applied later as usual. A received entry either takes effect early, if that
+cannot make a backup inconsistent, or becomes a preview (`users.core.previews`).
 """
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterator
+from typing import NamedTuple
 
-from kvraft.api.reasons import Reason
+from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import OutboxEntry
-from kvraft.machine import shards, work
-from kvraft.machine.cells import residue
+from kvraft.machine import features, shards, work
+from kvraft.machine.cells import residue, routing
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import effects
+from kvraft.machine.users.core import effects, previews
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
 
 KIND = b"\x06"
 _DEVICES_OF_USER = 2
+_POSITION = struct.Struct(">4Q")
+
+
+class Position(NamedTuple):
+    """How far a channel has come. Without received entries, only `applied` is stored."""
+
+    applied: int = 0
+    received: int = 0
+    early_revision: int = 0
+    early_seq: int = 0
+    """The last entry that took effect early. After a restore, its sequence number may be used again, but
+    only with a higher revision."""
 
 
 def _key(source: int, destination: int) -> bytes:
@@ -28,24 +47,53 @@ def _key(source: int, destination: int) -> bytes:
     return prefix + source.to_bytes(2)
 
 
-def refusal(space: UserSpace, entry: OutboxEntry) -> Failed | None:
-    """Returns a failure if an earlier entry of the channel has not been applied."""
-    last = int.from_bytes(space.get(_key(entry.source, entry.destination)) or b"")
-    return Failed(Reason.SHARD_MOVING) if entry.seq > last + 1 else None
+def position(state: StateReader, source: int, destination: int) -> Position:
+    """Returns the position of a channel."""
+    found = Position(*_POSITION.unpack((state.get(_key(source, destination)) or b"").ljust(32, b"\0")))
+    return found._replace(received=max(found.applied, found.received))
 
 
-def deliver(space: UserSpace, entry: OutboxEntry) -> Iterator[int]:
-    """Applies an entry that `refusal` has passed, unless it is a duplicate."""
-    key, effect = _key(entry.source, entry.destination), entry.effect
-    previous = space.get(key)
-    if entry.seq <= int.from_bytes(previous or b""):
-        return
-    yield (
-        work.ENDLESS
-        if effect.HasField("erased")
-        else work.ahead_for_queues(len(effect.owner_ids) * _DEVICES_OF_USER)
-    )
+def _store(space: UserSpace, source: int, destination: int, new: Position) -> None:
+    row, key = _POSITION.pack(*new), _key(source, destination)
+    space.put(key, row if max(new.received, new.early_seq) > new.applied else row[:8], space.get(key))
+
+
+def deliver(space: UserSpace, entry: OutboxEntry, *, is_paused: bool) -> Iterator[int] | Failed:
+    """Returns the steps that apply or receive an entry, or a failure if it must be sent again later."""
+    at = position(space.state, entry.source, entry.destination)
+    if not is_paused and entry.seq <= at.applied + 1:
+        return _steps(space, entry, at, is_applied=True) if entry.seq > at.applied else iter(())
+    if entry.is_urgent and space.level >= features.URGENT_DELIVERY and entry.seq <= at.received + 1:
+        return _steps(space, entry, at, is_applied=False) if entry.seq > at.received else iter(())
+    return routing.MOVING
+
+
+def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bool) -> Iterator[int]:
+    effect, queues = entry.effect, len(entry.effect.owner_ids) * _DEVICES_OF_USER
+    yield work.ENDLESS if effect.HasField("erased") else work.ahead_for_queues(queues)
     space.advance_to(effect.revision + 1)
-    space.put(key, entry.seq.to_bytes(8), previous)
     residue.note_if_overtaken(space, effect.clock_ms)
-    yield from effects.receive(space, effect)
+    is_early = effects.may_be_early(effect)
+    is_done = is_early and (effect.revision, entry.seq) <= (at.early_revision, at.early_seq)
+    arrival_revision = space.revision
+    if is_applied:
+        if entry.seq <= at.received:
+            arrival_revision = previews.remove(space, entry) or arrival_revision
+        at = at._replace(applied=entry.seq)
+    elif not is_early:
+        previews.add(space, entry)
+    elif not is_done:
+        at = at._replace(early_revision=effect.revision, early_seq=entry.seq)
+    _store(space, entry.source, entry.destination, at._replace(received=max(at.received, entry.seq)))
+    if (is_applied or is_early) and not is_done:
+        yield from effects.receive(space, effect, arrival_revision)
+
+
+def after_restore(space: UserSpace) -> None:
+    """Forgets the received entries, which the backup of their source may lack."""
+    for shard in range(SHARDS if space.shards else 0):
+        previews.remove_all(space, shard)
+        for row_key, row in list(space.state.scan(_key(0, shard), _key(SHARDS, shard))):
+            if len(row) == _POSITION.size:
+                source = int.from_bytes(row_key[-2:])
+                _store(space, source, shard, position(space.state, source, shard)._replace(received=0))

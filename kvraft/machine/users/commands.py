@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
+from typing import Any
 
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -16,7 +17,7 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import erasure
 from kvraft.machine.users.accounts import blocks, contacts, devices, prekeys, sessions, settings
 from kvraft.machine.users.auth import audit, rbac
-from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Steps
+from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Declaration, Steps
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import group_commands
 from kvraft.machine.users.media import media
@@ -49,15 +50,21 @@ def apply(
         return Failed(Reason.INVALID_ARGUMENT)
     if kind is None or kind not in COMMANDS:
         raise UnknownCommandError(f"unknown user data command kind {kind}")
-    handler, _, reads = COMMANDS[kind]
-    if reads is None:
+    declared = COMMANDS[kind]
+    if declared.reads is None:
         space.foreign = _UNDECLARED
-    response = handler(space, getattr(command, kind))
+    response = declared.handler(space, getattr(command, kind))
     if isinstance(response, SendResult):
         return response
     if isinstance(response, (Message, Failed)):
         return result_of(space, kind, response)
     return _in_steps(space, kind, response)
+
+
+def declaration_of(command: user_data_pb2.UserDataCommand) -> tuple[Declaration, Any]:
+    """Returns the declaration and the request of a valid command."""
+    kind = command.WhichOneof("command") or ""
+    return COMMANDS[kind], getattr(command, kind)
 
 
 def work_of(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
@@ -68,10 +75,9 @@ def work_of(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
 
 
 def reads_of(command: user_data_pb2.UserDataCommand) -> Callable[[StateReader], object] | None:
-    """Returns a function that reads the foreign rows of a command, or None if it has none."""
-    kind = command.WhichOneof("command") or ""
-    reads = COMMANDS[kind].reads if kind in COMMANDS else None
-    return None if reads is None else reads(getattr(command, kind))
+    """Returns a function that reads the foreign rows of a valid command, or None if it has none."""
+    declared, request = declaration_of(command)
+    return None if declared.reads is None else declared.reads(request)
 
 
 def _in_steps(

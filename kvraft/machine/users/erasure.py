@@ -17,7 +17,7 @@ from kvraft.machine import work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit, revocations
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement, previews
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
@@ -34,7 +34,7 @@ _FEW_ROWS = 100
 """What every user has, and devices with their sessions."""
 
 
-@command("erase_user", work=queues.MESSAGES_MAX)
+@command("erase_user", work=queues.MESSAGES_MAX, awaits=lambda *_: placement.ALL_SHARDS)
 def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     """Removes everything of a user."""
     user_id = request.user_id
@@ -57,6 +57,11 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         join_revision = int.from_bytes(space.get(keys.user_group_key(user_id, group_id)) or b"")
         yield from memberships.end_for_erased(space, user_id, group_id, join_revision)
         yield 0
+    for _, preview in previews.of_user(space.state, user_id):
+        if preview.joined:
+            yield from memberships.end_for_erased(space, user_id, preview.joined, preview.revision)
+    previews.remove_all(space, user_id)
+    incarnations.end(space, user_id)
     yield from retention.cancel_timers(space, user_id)
     yield from media.erase(space, user_id)
     # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.

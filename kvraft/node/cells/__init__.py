@@ -17,6 +17,7 @@ local_node    what this package needs from its node
 leading       runs the leader's tasks
 mover         drives moves
 courier       delivers the cross-shard outbox
+urgent        delivers the entries that a client is waiting for
 holds         pauses all cells for a backup
 replicator    sends shared data and revocations to the other cells, and ends orphaned sessions
 """

@@ -23,14 +23,14 @@ from kvraft.internal.v1.cell_peer_pb2 import (
     ReadRowsRequest,
     ReadRowsResponse,
 )
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.cells import copies
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
-from kvraft.node.cells import host, router
+from kvraft.node.cells import host, router, urgent
 from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.endpoint import Endpoint
 from kvraft.node.cells.links import Links
@@ -173,6 +173,11 @@ class Cells:
         rows = RemoteRows(self, is_fresh=True)
         return await rows.run(lambda state: read(state, rows.unavailable), is_optional=True)
 
+    async def exchange(self, user_id: str, peer_id: str) -> None:
+        """Runs `urgent.exchange`, unless the peer's cell is unavailable."""
+        if self.feature_level >= features.URGENT_DELIVERY:
+            await self.optional(self.owner_of(peer_id), lambda: urgent.exchange(self, user_id, peer_id))
+
     async def probe(self, cell_id: int) -> int | None:
         """Returns a cell's current revision, or None if it is unavailable (`optional`)."""
         response = await self.optional(cell_id, lambda: self.read_rows(cell_id, ReadRowsRequest()))
@@ -234,6 +239,14 @@ class Cells:
     @property
     def state(self) -> StateReader:
         return self._node.state
+
+    @property
+    def feature_level(self) -> int:
+        return self._node.feature_level
+
+    @property
+    def is_leading(self) -> bool:
+        return self._node.knows_all_committed
 
     @property
     def revision(self) -> int:

@@ -7,15 +7,17 @@ slow or failing cell continue apart from the others.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.machine import shards
 from kvraft.machine.cells.foreign import without_content
-from kvraft.machine.users.commands import reads_of
-from kvraft.node.cells import remote_rows
+from kvraft.machine.users.commands import declaration_of, reads_of
+from kvraft.node.cells import remote_rows, urgent
 from kvraft.node.cells.host import RoutingHost
 from kvraft.node.cells.parts import Part
 from kvraft.node.cells.retry import STALL_S, Retries
@@ -44,22 +46,28 @@ class ForeignRows:
         self._rows = remote_rows.RemoteRows(host, is_fresh=False)
         self._errors: dict[asyncio.Task[None], RequestError] = {}
 
-    async def attach(self, parts: Sequence[Part]) -> None:
+    async def attach(self, parts: Sequence[Part], *, is_repeated: bool = False) -> None:
         """Returns when every command has been passed on."""
         reads = [(part, reads_of(part.command.user_data)) for part in parts]
         self._on_attached([part for part, read in reads if read is None])
+        wanted = [(part, read if is_repeated else _with_backlog(part, read)) for part, read in reads if read]
         # Large rows take more rounds, because a response is limited.
-        await self._round([(part, read) for part, read in reads if read], remote_rows.ROUNDS_MAX + len(parts))
+        await self._round(wanted, remote_rows.ROUNDS_MAX + len(parts))
 
     async def _round(self, wanted: list[_Wanted], rounds_left: int) -> None:
         attached, lacking, requests = [], list[_Lacking](), dict[int, ReadRowsRequest]()
         for part, read in wanted:
             if cell_ids := self._rows.note_missing(read, requests):
                 lacking.append(((part, read), cell_ids))
+            elif part.backlog:
+                self._branch(part, self._after_backlog(part))
             else:
-                for key, row in self._rows.used.items():  # a node of release 0.3.0 returns the contents
-                    part.command.foreign_rows.add(key=key, value=without_content(key, row))
-                attached.append(part)
+                _add_rows(part, self._rows)
+                declared, request = declaration_of(part.command.user_data)
+                if (optional := declared.optional_reads and declared.optional_reads(request)) is not None:
+                    self._branch(part, self._add_optional(part, optional))
+                else:
+                    attached.append(part)
         self._on_attached(attached)
         if lacking and not rounds_left:
             error = RequestError.of(Reason.OVERLOADED, "the request reads too much from other cells")
@@ -67,6 +75,29 @@ class ForeignRows:
         elif lacking:
             calls = {cell_id: self._fetch(cell_id, request) for cell_id, request in requests.items()}
             await self._after(calls, lacking, rounds_left)
+
+    def _branch(self, part: Part, step: Awaitable[None]) -> None:
+        async def run() -> None:
+            try:
+                await step
+            except Exception as error:  # noqa: BLE001 - fails this command only
+                self._on_failed([part], self._host.report(error), self._host.cell_id)
+
+        self._host.spawn(run())
+
+    async def _after_backlog(self, part: Part) -> None:
+        """Delivers the effects that a command follows. They may change its rows, so it reads them again."""
+        backlog, part.backlog = part.backlog, {}
+        await urgent.deliver(self._host, backlog, self._retries)
+        again = ForeignRows(self._host, self._retries, self._on_attached, self._on_failed)
+        await again.attach([part], is_repeated=True)
+
+    async def _add_optional(self, part: Part, read: Callable[[StateReader], object]) -> None:
+        rows = remote_rows.RemoteRows(self._host, is_fresh=False)
+        await rows.run(read, is_optional=True)
+        _add_rows(part, rows)
+        part.command.lacks_foreign_rows = bool(rows.unavailable)
+        self._on_attached([part])
 
     def _fetch(self, cell_id: int, request: ReadRowsRequest) -> asyncio.Task[None]:
         async def fetch() -> None:
@@ -115,6 +146,28 @@ class ForeignRows:
             self._on_failed([part for part, _ in wanted], final, cell_id)
         else:
             await self._round(wanted, rounds_left)
+
+
+def _with_backlog(part: Part, read: Callable[[StateReader], object]) -> Callable[[StateReader], object]:
+    """Extends a read so that it also sets `Part.backlog`."""
+    declared, request = declaration_of(part.command.user_data)
+    channels = list(declared.follows(request)) if declared.follows else []
+
+    def extended(state: StateReader) -> None:
+        part.backlog = {}
+        for source_id, owner_id in channels:
+            part.backlog |= urgent.backlog(state, shard_of(source_id), [owner_id])
+        read(state)
+
+    return extended
+
+
+def _add_rows(part: Part, rows: remote_rows.RemoteRows) -> None:
+    command = part.command
+    command.foreign_revision = max(command.foreign_revision, rows.revision)
+    for key, row in rows.used.items():
+        if shards.location(key) != part.shard:  # a node of release 0.3.0 returns the contents
+            command.foreign_rows.add(key=key, value=without_content(key, row))
 
 
 def _distinct(request: ReadRowsRequest) -> ReadRowsRequest:

@@ -89,6 +89,14 @@ class RoutingHost(Host, RetryHost, Protocol):
 
     proxied: Counter[str]
 
+    @property
+    def feature_level(self) -> int: ...
+
+    @property
+    def is_leading(self) -> bool:
+        """Whether this node leads its cell and knows every committed entry."""
+        ...
+
     def serves_shard(self, shard: int) -> bool: ...
 
     def time_ms(self) -> int:

@@ -29,8 +29,10 @@ class Part:
     """One command of a write."""
 
     __slots__ = (
+        "backlog",
         "command",
         "earlier",
+        "has_effects",
         "is_idempotent",
         "is_in_doubt",
         "later",
@@ -54,6 +56,10 @@ class Part:
         self.later: Part | None = None
         """Its neighbors among the unfinished commands of its owner."""
         self.may_be_overtaken = False
+        self.backlog: dict[tuple[int, int], int] = {}
+        """The outbox entries that must be delivered before it (`urgent.Backlog`)."""
+        self.has_effects = True
+        """False if its caller certainly need not wait for any outbox entry."""
         self.is_idempotent = True
         self.is_in_doubt = False
         """Whether an attempt may have been applied."""

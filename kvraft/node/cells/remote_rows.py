@@ -43,6 +43,8 @@ class RemoteRows:
         self._missing_ranges: dict[_Range, int] = {}
         self.used: dict[bytes, bytes] = {}
         """The fetched rows that the last run has read."""
+        self.revision = 0
+        """The highest revision of the cells that have responded."""
         self.unavailable: set[int] = set()
         """The shards, or HOME, that the last optional read needed and could not reach."""
 
@@ -70,6 +72,7 @@ class RemoteRows:
 
     def add(self, request: ReadRowsRequest, response: ReadRowsResponse) -> None:
         """Makes fetched rows readable."""
+        self.revision = max(self.revision, response.revision)
         self._rows.update((row.key, row.value if row.HasField("value") else None) for row in response.rows)
         for wanted, page in zip(request.ranges, response.pages, strict=False):
             self._pages[wanted.start, wanted.end, wanted.reverse] = page

@@ -4,7 +4,7 @@
     _prepare    attaches the rows that the other commands read in other shards (`foreign_rows`)
     _advance    gathers the prepared commands of each cell into one list
     _propose    applies that list; refused and lost commands are retried (`retry`)
-    _finish     records their results
+    _finish     delivers the effects that their callers must see (`urgent`), and records the results
 
 Each cell, and each retry, has a task of its own. So a command waits only for the cells that it needs, and for
 earlier commands of the same user or group (`parts`). For the first `STALL_S` the steps also wait for each
@@ -26,7 +26,7 @@ from kvraft.machine.cells import routing
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.shards import FEED, HOME
 from kvraft.machine.users.commands import reads_of
-from kvraft.node.cells import feeds, request_ids
+from kvraft.node.cells import feeds, request_ids, urgent
 from kvraft.node.cells.foreign_rows import ForeignRows
 from kvraft.node.cells.host import RoutingHost
 from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage
@@ -108,9 +108,11 @@ class Write:
         request, advance = self._request, partial(self._guarded, self._advance)
         commands = request.list.commands[:] if self._is_list else [request]
         for position, scanned in enumerate(plain.of_command(self._data, len(commands))):
-            if self._is_list and isinstance(scanned, plain.Outgoing):  # needs no key and no foreign rows
+            if self._is_list and isinstance(scanned, plain.Outgoing):  # needs no key
                 part = Part(commands[position], shard_of(scanned.user_id), scanned.user_id, advance)
-                part.stage = Stage.READY
+                part.has_effects = scanned.keep_history or scanned.copy_to_sender
+                if not part.has_effects or self._is_within_cell(scanned):
+                    part.stage = Stage.READY
             else:
                 part = self._new_part(commands[position], position, advance)
             self._parts.append(part)
@@ -129,6 +131,16 @@ class Write:
         elif self._options.on_progress:
             self._start_stall_timer()
         self._advance()
+
+    def _is_within_cell(self, message: plain.Outgoing) -> bool:
+        """Returns whether this node leads the cell of both users, and no effect waits between them."""
+        host, sender = self._host, shard_of(message.sender_id)
+        return (
+            host.is_leading
+            and host.serves_shard(sender)
+            and host.serves_shard(shard_of(message.user_id))
+            and not urgent.backlog(host.state, sender, [message.user_id])
+        )
 
     def _new_part(self, command: Command, position: int, advance: Callable[[], None]) -> Part:
         shard = routing.shard_of_command(command)
@@ -379,8 +391,22 @@ class Write:
 
     async def _finish(self, applied: list[tuple[Part, Answer]]) -> None:
         """Completes the commands that one cell has applied. Their callers wait until they are settled."""
+        awaiting = dict[Part, Answer]()
         for part, answer in applied:
-            self._settle(part, answer)
+            if part.has_effects and _reason(answer) is None and urgent.may_await(self._host, part.command):
+                awaiting[part], part.may_be_overtaken = answer, True
+                self._wake_followers(part)
+            else:
+                self._settle(part, answer)
+
+        def on_delivered(parts: list[Part]) -> None:
+            for part in parts:
+                self._settle(part, awaiting[part])
+            self._advance()
+
+        if awaiting:
+            self._advance()
+            await urgent.deliver_effects(self._host, list(awaiting), on_delivered)
 
     def _fail(self, parts: list[Part], error: RequestError, cell_id: int) -> None:
         for part in parts:

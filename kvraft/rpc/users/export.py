@@ -19,7 +19,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
-from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.core import group_rows, keys, previews
 from kvraft.machine.users.history import conversations
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.media import media_rows
@@ -54,12 +54,16 @@ async def export_across_cells(
 ) -> AsyncIterator[bytes]:
     """Like `export_lines`, but reads the rows of groups through `read`, at later revisions."""
     counts = Counter[str]()
-    for item in _items(state, user_id, user):
-        lines, part = ([item], None) if isinstance(item, tuple) else await read(item)
+
+    def read_part(part: Part) -> Awaitable[tuple[list[Line], Part | None]]:
+        return read(lambda rows: part(previews.including(rows, user_id)))
+
+    for item in _items(previews.including(state, user_id), user_id, user):
+        lines, part = ([item], None) if isinstance(item, tuple) else await read_part(item)
         for line in _counted(lines, counts):
             yield line
         while part is not None:
-            lines, part = await read(part)
+            lines, part = await read_part(part)
             for line in _counted(lines, counts):
                 yield line
     yield _line("end", {"counts": dict(counts)})

@@ -10,7 +10,7 @@ from typing import cast
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.core import group_rows, keys, previews
 from kvraft.rpc.callers import Member
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import Context
@@ -85,6 +85,7 @@ def _group(state: StateReader, group_id: str) -> group_pb2.Group:
 def _of_user(
     state: StateReader, user_id: str, after: str, unavailable: Set[int]
 ) -> Iterator[group_pb2.ListUserGroupsResponse.UserGroup]:
+    state = previews.including(state, user_id)
     for group_id in group_rows.of_user(state, user_id, after):
         if unavailable and shard_of(group_id) in unavailable:
             joined = int.from_bytes(state.get(keys.user_group_key(user_id, group_id)) or b"")

@@ -14,7 +14,7 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.machine import shards
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import group_rows
+from kvraft.machine.users.core import group_rows, previews
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
@@ -23,10 +23,12 @@ from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import history_pb2, settings_pb2
+from kvraft.v1 import common_pb2, history_pb2, message_pb2, settings_pb2
 
 _REVISION_BYTES = 8
 _POSITION_BYTES_MAX = _REVISION_BYTES + 1 + USER_ID_BYTES_MAX
+_SETTLED_MS = 10_000
+"""By then, a concurrent send has ended."""
 
 
 class HistoryServicer(UserService):
@@ -50,6 +52,7 @@ class HistoryServicer(UserService):
         unavailable: Set[int],
     ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
+        state = previews.including(state, request.user_id)
         response = history_pb2.ListConversationsResponse(header=self._header())
         size_bytes, last = 0, b""
         views = conversations.by_activity(state, request.user_id, page.after)
@@ -86,6 +89,7 @@ class HistoryServicer(UserService):
     ) -> history_pb2.GetConversationResponse:
         user_id, group_id = request.user_id, request.group_id
         user_of(state, user_id)
+        state = previews.including(state, user_id)
         conversation = conversations.find(state, history_rows.view_of(user_id, request.peer_id, group_id))
         if conversation is None:
             raise RequestError.of(Reason.CONVERSATION_NOT_FOUND)
@@ -108,22 +112,43 @@ class HistoryServicer(UserService):
         if len(page.after) not in (0, _REVISION_BYTES):
             raise unknown_token()
         await self._fresh(request.consistency, request.min_revision, page.revision)
-        return await self._read(partial(self._history, request, page))
+        newest = None
+        if request.peer_id and (is_forward or not (page.after or request.from_revision)):
+            newest = await self._settle(request)
+        return await self._read(partial(self._history, request, page, newest))
+
+    async def _settle(self, request: history_pb2.ListHistoryRequest) -> int | None:
+        """Makes sure that no entry will be inserted before the newest one, and returns its revision if it had
+        to. A message that the user sent at the same time may still be on its way from the peer's cell."""
+        cells, user_id, peer_id = self._node.cells, request.user_id, request.peer_id
+        if cells.serves(peer_id) or request.consistency == common_pb2.CONSISTENCY_STALE:
+            return None
+        state = previews.including(self._node.state, user_id)
+        conversation = conversations.find(state, history_rows.direct(user_id, peer_id))
+        last = None if conversation is None else next(conversation.entries(reverse=True), None)
+        if last is None or last.accept_ms < cells.time_ms() - _SETTLED_MS:
+            return None
+        if message_pb2.Message.FromString(last.message).sender_id == user_id:
+            return None  # the user's messages arrive in order
+        await cells.exchange(user_id, peer_id)
+        await self._fresh(request.consistency, request.min_revision)
+        return last.revision
 
     def _history(
-        self, request: history_pb2.ListHistoryRequest, page: Page, state: StateReader
+        self, request: history_pb2.ListHistoryRequest, page: Page, newest: int | None, state: StateReader
     ) -> history_pb2.ListHistoryResponse:
         start = int.from_bytes(page.after) or request.from_revision
         user_of(state, request.user_id)
+        state = previews.including(state, request.user_id)
         header = self._header()
         place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
         conversation = conversations.find(state, place)
         if conversation is None:
             return history_pb2.ListHistoryResponse(header=header)
         if request.direction == history_pb2.HISTORY_DIRECTION_FORWARD:
-            entries = conversation.entries(start)
+            entries = conversation.entries(start, newest)
         else:
-            entries = conversation.entries(0, start - 1 if start else None, reverse=True)
+            entries = conversation.entries(0, start - 1 if start else newest, reverse=True)
         found, token = page.take(
             entries,
             header.revision,

@@ -32,6 +32,7 @@ def queue(user_id: str, device_id: str, row: QueueRow) -> message_pb2.Queue:
         dead=row.dead,
         purged=row.purged,
         skipped=row.skipped,
+        dropped=row.dropped,
         scheduled=row.scheduled,
         dead_letters=row.dead_letters,
         attempts=row.attempts,

@@ -127,11 +127,12 @@ MUTANTS = (
     ),
     _mutant(
         "an inbox accepts any number",
-        _edit(inbox.refusal, "entry.seq > last + 1", "False"),
+        _edit(inbox.deliver, " and entry.seq <= at.applied + 1", ""),
         _edit(Courier._batch, "commands.append(", "commands.insert(0, "),
     ),
     _mutant(
-        "a duplicate outbox entry is applied", _edit(inbox.deliver, "entry.seq <= int", "entry.seq < int")
+        "a duplicate outbox entry is applied",
+        _edit(inbox.deliver, "entry.seq > at.applied else", "entry.seq >= at.applied else"),
     ),
     _mutant(
         "a refused outbox entry is confirmed",
@@ -160,7 +161,7 @@ MUTANTS = (
     _mutant("revision not raised at adoption", _edit(moves._adopt, "row.seal.revision + 1", "0")),
     _mutant(
         "revision not raised at delivery",
-        _edit(inbox.deliver, "space.advance_to(effect.revision + 1)", "pass"),
+        _edit(inbox._steps, "space.advance_to(effect.revision + 1)", "pass"),
     ),
     _mutant(
         "a shard's clock goes back", _edit(moves.apply, "space.clock_ms) > 0", "space.clock_ms) > 10**9")
@@ -263,7 +264,7 @@ MUTANTS = (
     ),
     _mutant(
         "a hold does not pause the outbox",
-        _edit(commands.apply, "MOVING if _hold_id(space)", "MOVING if False"),
+        _edit(commands.apply, "bool(_hold_id(space))", "False"),
     ),
     _mutant(
         "the last shard's rows are not found",

@@ -95,7 +95,11 @@ class Ownership:
         raise Violation(f"3: cell {self._cell.cell_id} {change} {key!r} of shard {shard} in status {status}")
 
     def _inbox_advanced(self, channel: tuple[int, int], row: bytes) -> None:
-        seq, self._applied[channel] = int.from_bytes(row), self._applied[channel] + 1
+        seq = int.from_bytes(row[:8])
+        if len(row) > 8 and seq == self._applied[channel]:
+            self._world.events["received outbox entry"] += 1
+            return
+        self._applied[channel] += 1
         if not seq == self._applied[channel] <= self._posted[channel]:
             raise Violation(f"6: channel {channel} applied entry {seq} instead of {self._applied[channel]}")
         hold = self._cell.state.get(shards.HOLD)

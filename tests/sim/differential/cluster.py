@@ -8,6 +8,7 @@ from itertools import count
 
 from google.protobuf.message import Message
 
+from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
@@ -71,6 +72,12 @@ def _handlers(node: Node) -> dict[str, Callable[[Message, None], Awaitable[Messa
     }
 
 
+def _is_partial(response: Message) -> bool:
+    """Lost calls can make a cell unavailable for a moment."""
+    entries = (*getattr(response, "conversations", ()), *getattr(response, "groups", ()))
+    return any(each.unavailable for each in entries) or getattr(response, "read_markers_incomplete", False)
+
+
 class Client:
     """Retries a call until it has a definite result: the response, or the reason of an error."""
 
@@ -98,7 +105,10 @@ class Client:
             cell = self._world.cells[self._world.cells[0].leader.cells.owner_of_shard(shard)]
             SHARD.set(shard)
             handlers = self._handlers[self._world.chance.choice(cell.nodes)]
-            return await handlers[request.DESCRIPTOR.name](request, None)
+            response = await handlers[request.DESCRIPTOR.name](request, None)
+            if _is_partial(response):
+                raise errors.no_leader(0)
+            return response
 
         return await self._retry(attempt)
 

@@ -29,6 +29,7 @@ from tests.sim.differential.steps import CELLS, SHARDS_PER_CELL
 _HEADERS = SimpleNamespace(at=lambda _: None)
 _POLL_S = 0.1
 _HOLD_S = 60
+SKEW_MS_MAX = 400
 
 
 class _CourierHost:
@@ -151,7 +152,7 @@ class Faults:
             await asyncio.sleep(_POLL_S)
         self.exempt = set()
         for cell in self._world.cells if self._is_sharded else ():
-            cell.skew_ms = self._chance.randrange(-400, 400)
+            cell.skew_ms = self._chance.randrange(-SKEW_MS_MAX, SKEW_MS_MAX)
 
     def _is_busy(self) -> bool:
         cells = self._world.cells

@@ -178,6 +178,7 @@ class Model:
         self.files: dict[str, File] = {}
         self.membership_events: set[str] = set()
         self._author: Account | None = None
+        self._is_held = False
 
     # --- predictions ------------------------------------------------------------------------------
 
@@ -281,15 +282,30 @@ class Model:
                 response = {"removed": self._remove_member(step)}
             case steps.AwaitDepartures():
                 self.groups[step.group].has_departures = False
+            case steps.Hold():
+                self._is_held = True
             case steps.Drain():
+                self._is_held = False
                 self.effects.drain()
                 for group in self.groups.values():
                     group.has_departures = False
         self.effects.evaluate()
         return response or {}
 
-    def _issue(self, account: Account, *sources: object) -> Outcome:
-        return self.effects.issue(account, *sources, is_own=account is self._author)
+    def _issue(self, account: Account, *sources: object, is_awaited: bool = True) -> Outcome:
+        is_own = account is self._author
+        # It may be a preview, which says nothing about the earlier effects.
+        target = object() if is_own and sources and (self._is_held or not is_awaited) else account
+        return self.effects.issue(target, *sources, is_own=is_own)
+
+    def _to_devices(
+        self, account: Account, outcome: Outcome, source: str, is_awaited: bool = True
+    ) -> Outcome:
+        """Returns when a group message or an event reaches the queues. During a hold, the author's history
+        shows it at once, but their other devices wait like everybody else's."""
+        if account is not self._author or (is_awaited and not self._is_held):
+            return outcome
+        return Outcome(self.effects.issue(account, source).effect, outcome.values)
 
     def _enqueue(
         self,
@@ -342,7 +358,7 @@ class Model:
         """Yields the author and each recipient, with whether their blocks let a message through."""
         sources = (step.to,) if is_group(step.to) else ()
         for account in members if is_group(step.to) else (self.accounts[step.to], self._author):
-            outcome = self._issue(account, *sources)
+            outcome = self._issue(account, *sources, is_awaited=getattr(step, "history", True))
             yield account, outcome.given(partial(account.accepts, step.user, step.to))
 
     def _send(self, step: steps.Send, is_in_doubt: bool) -> None:
@@ -362,7 +378,8 @@ class Model:
         for account, unblocked in self._participants(step, group.members if group else ()):
             outcome = message.readers[account] = unblocked.given(acceptance)
             if group or account is not author or step.copy:
-                self._enqueue(account, outcome, step.message, skip=step.device, send=step)
+                queued = self._to_devices(account, outcome, step.to, step.history) if group else outcome
+                self._enqueue(account, queued, step.message, skip=step.device, send=step)
             if step.history and (group or outcome.is_possible):
                 name = step.to if group or account is author else step.user
                 view = account.views.setdefault(name, View(group.log if group else Log()))
@@ -383,10 +400,11 @@ class Model:
             view = account.views.get(step.to if account is self._author else step.user)
             if not group and view and outcome.is_possible:
                 view.log.change(step)
+            queued = self._to_devices(account, outcome, step.to)
             for queue in account.queues.values():
                 if step.message in queue:
-                    queue[step.message].payload.set(outcome, step.payload, if_present=True)
-            self._enqueue(account, outcome, change_name(step.message, step.payload), skip=step.device)
+                    queue[step.message].payload.set(queued, step.payload, if_present=True)
+            self._enqueue(account, queued, change_name(step.message, step.payload), skip=step.device)
         if step.payload is None:
             message.deleted = self.effects.issue(message.send.file, step.to)
         return {} if step.payload else {"deleted": True}
@@ -508,5 +526,5 @@ class Model:
         group.log.append(name, "", group.retention)
         for account in accounts:
             outcome = self._issue(account, group.name)
-            self._enqueue(account, outcome, name)
+            self._enqueue(account, self._to_devices(account, outcome, group.name), name)
             account.views.setdefault(group.name, View(group.log)).shown[name] = outcome

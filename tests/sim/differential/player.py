@@ -17,7 +17,7 @@ from tests.sim.cells.cluster import World
 from tests.sim.differential import steps
 from tests.sim.differential.checker import Checker, Kind, destination
 from tests.sim.differential.cluster import Client
-from tests.sim.differential.faults import Faults
+from tests.sim.differential.faults import SKEW_MS_MAX, Faults
 from tests.sim.differential.model import ACCEPTED, Model
 from tests.sim.differential.steps import LARGE_BYTES, is_group
 
@@ -95,6 +95,7 @@ class Player:
         match step:
             case steps.Fault():
                 await self._faults.apply(step)
+                self._model.apply(step)
             case steps.Drain():
                 await self._drain()
             case steps.AwaitDepartures():
@@ -190,7 +191,7 @@ class Player:
         write, user = self._client.write, {"user_id": step.user}
         match step:
             case steps.Register():
-                return await write(session_pb2.RegisterDeviceRequest(device_id=step.device, **user))
+                return await self._register(step)
             case steps.Erase():
                 return await write(admin_pb2.EraseUserRequest(**user))
             case steps.Block(scope=0):
@@ -228,6 +229,16 @@ class Player:
         is_added = isinstance(step, steps.AddMember)
         request = group_pb2.AddGroupMembersRequest if is_added else group_pb2.RemoveGroupMembersRequest
         return await write(request(group_id=step.to, user_ids=[step.member], actor_id=step.user))
+
+    async def _register(self, step: steps.Register) -> Message | str:
+        """Receipts tell the owners of an ID apart by time, which is exact only beyond the clock skew."""
+        is_reused = step.user in self._model.erased and step.user not in self._model.accounts
+        pause_s = 2 * SKEW_MS_MAX / 1_000 if is_reused else 0
+        await asyncio.sleep(pause_s)
+        request = session_pb2.RegisterDeviceRequest(user_id=step.user, device_id=step.device)
+        response = await self._client.write(request)
+        await asyncio.sleep(pause_s)
+        return response
 
     async def _upload(self, step: steps.Upload) -> Message | str:
         """Writes the two commands of an upload. The media store is not simulated."""

@@ -1262,8 +1262,12 @@ type SendMessageResponse struct {
 	DeviceResults []*DeviceResult `protobuf:"bytes,5,rep,name=device_results,json=deviceResults,proto3" json:"device_results,omitempty"`
 	// Number of device queues that received the direct or group message. SERVICE view only.
 	QueuedDevices uint32 `protobuf:"varint,6,opt,name=queued_devices,json=queuedDevices,proto3" json:"queued_devices,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Number of group members in other cells of a sharded cluster. The message is queued for them after
+	// this response, so `queued_devices` and `device_results` omit their devices, and a full queue
+	// shows only in `Queue.dropped`. SERVICE view only.
+	PendingMembers uint32 `protobuf:"varint,7,opt,name=pending_members,json=pendingMembers,proto3" json:"pending_members,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SendMessageResponse) Reset() {
@@ -1334,6 +1338,13 @@ func (x *SendMessageResponse) GetDeviceResults() []*DeviceResult {
 func (x *SendMessageResponse) GetQueuedDevices() uint32 {
 	if x != nil {
 		return x.QueuedDevices
+	}
+	return 0
+}
+
+func (x *SendMessageResponse) GetPendingMembers() uint32 {
+	if x != nil {
+		return x.PendingMembers
 	}
 	return 0
 }
@@ -2808,7 +2819,10 @@ type Queue struct {
 	Attempts uint32 `protobuf:"varint,14,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// Sequence numbers left out because they may have been used before a restore, or before the
 	// device was removed and registered again.
-	Skipped       uint64 `protobuf:"varint,15,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped uint64 `protobuf:"varint,15,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// Cumulative number of accepted messages, receipts and events that this device did not get because
+	// its queue was full. Counted from feature level 3.
+	Dropped       uint64 `protobuf:"varint,16,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2944,6 +2958,13 @@ func (x *Queue) GetAttempts() uint32 {
 func (x *Queue) GetSkipped() uint64 {
 	if x != nil {
 		return x.Skipped
+	}
+	return 0
+}
+
+func (x *Queue) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
 	}
 	return 0
 }
@@ -6430,7 +6451,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	" \x01(\bR\fcopyToSender\x12A\n" +
 	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadR\x0edevicePayloadsB\f\n" +
 	"\n" +
-	"expiration\"\xbc\x02\n" +
+	"expiration\"\xe5\x02\n" +
 	"\x13SendMessageResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
 	"\vaccept_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -6438,7 +6459,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tduplicate\x18\x03 \x01(\bR\tduplicate\x120\n" +
 	"\aoutcome\x18\x04 \x01(\x0e2\x16.kvraft.v1.SendOutcomeR\aoutcome\x12>\n" +
 	"\x0edevice_results\x18\x05 \x03(\v2\x17.kvraft.v1.DeviceResultR\rdeviceResults\x12%\n" +
-	"\x0equeued_devices\x18\x06 \x01(\rR\rqueuedDevices\"\xaf\x01\n" +
+	"\x0equeued_devices\x18\x06 \x01(\rR\rqueuedDevices\x12'\n" +
+	"\x0fpending_members\x18\a \x01(\rR\x0ependingMembers\"\xaf\x01\n" +
 	"\x18BatchSendMessagesRequest\x129\n" +
 	"\brequests\x18\x01 \x03(\v2\x1d.kvraft.v1.SendMessageRequestR\brequests\x123\n" +
 	"\n" +
@@ -6586,7 +6608,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\rR\facknowledged\x12\x1b\n" +
 	"\tack_floor\x18\x03 \x01(\x04R\backFloor\x12\x12\n" +
-	"\x04dead\x18\x04 \x01(\rR\x04dead\"\x99\x03\n" +
+	"\x04dead\x18\x04 \x01(\rR\x04dead\"\xb3\x03\n" +
 	"\x05Queue\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
@@ -6604,7 +6626,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tscheduled\x18\f \x01(\x04R\tscheduled\x12!\n" +
 	"\fdead_letters\x18\r \x01(\x04R\vdeadLetters\x12\x1a\n" +
 	"\battempts\x18\x0e \x01(\rR\battempts\x12\x18\n" +
-	"\askipped\x18\x0f \x01(\x04R\askipped\"\xa4\x01\n" +
+	"\askipped\x18\x0f \x01(\x04R\askipped\x12\x18\n" +
+	"\adropped\x18\x10 \x01(\x04R\adropped\"\xa4\x01\n" +
 	"\x0fGetQueueRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +

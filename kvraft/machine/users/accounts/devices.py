@@ -8,6 +8,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import prekeys, sessions
 from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import incarnations
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_device, find_user, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
@@ -23,6 +24,8 @@ def register(
     """Registers a device, or changes the label of an existing one."""
     found = find_user(space.state, request.user_id)
     user, previous = (row_pb2.UserRow(), None) if found is None else found
+    if found is None:
+        incarnations.begin(space, request.user_id)
     device = find_device(user, request.device_id)
     created = device is None
     if device is None:

@@ -1,7 +1,7 @@
 """Queues a message for the devices of other users: group messages, sender copies, receipts and events.
 
-A full queue is skipped. A direct message does not pass through here, because its command belongs to its
-recipient.
+A full queue is skipped and counts the drop. A direct message does not pass through here, because its command
+belongs to its recipient.
 """
 
 from __future__ import annotations
@@ -79,8 +79,13 @@ def open_queues(
     return accepting, full
 
 
-def enqueue(space: UserSpace, effect: Effect, accepting: list[OpenQueue]) -> Iterator[int]:
+def enqueue(
+    space: UserSpace, effect: Effect, accepting: list[OpenQueue], full: list[OpenQueue]
+) -> Iterator[int]:
     """Puts the message of an `enqueue` effect into open queues, in steps."""
+    for queue in full:
+        queue.drop()
+        yield 0
     if not accepting:
         return
     message, order = effect.message, effect.body
@@ -96,14 +101,20 @@ def enqueue(space: UserSpace, effect: Effect, accepting: list[OpenQueue]) -> Ite
         yield BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
 
 
-@effects.handler("enqueue")
+def _is_sender_copy(posted: cell_pb2.Effect) -> bool:
+    """Such a copy must not be overtaken by the reply, which comes straight to the same queues."""
+    return not posted.enqueue.honors_blocks and not Message.FromString(posted.message).group_id
+
+
+@effects.handler("enqueue", for_users=True, early=_is_sender_copy)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """`effect.prepared` may hold the result of `_address`."""
     message, order = effect.message, effect.body
-    readers, accepting = effect.prepared or (yield from _address(space, user_ids, effect))
-    yield from enqueue(space, effect, accepting)
+    readers, accepting, full = effect.prepared or (yield from _address(space, user_ids, effect))
+    yield from enqueue(space, effect, accepting, full)
     if order.log_number:
         log = Thread(order.log_number, effect.revision, trimmed_revision=order.log_floor_revision)
+        log.active_revision = effect.arrival_revision
         author_id = "" if message.content_type == CONTENT_TYPE_EVENT else message.sender_id
         for first in range(0, len(readers), BATCH_SIZE):
             for user_id in readers[first : first + BATCH_SIZE]:
@@ -113,8 +124,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
 
 def _address(
     space: UserSpace, user_ids: Sequence[str], effect: Effect
-) -> Generator[int, None, tuple[list[str], list[OpenQueue]]]:
-    """Returns the users who receive a message, and those of their queues that have room."""
+) -> Generator[int, None, tuple[list[str], list[OpenQueue], list[OpenQueue]]]:
+    """Returns the users who receive a message, and their queues as `open_queues` does."""
     message, order = effect.message, effect.body
     is_event, only_id = message.content_type == CONTENT_TYPE_EVENT, order.device_id
     readers: list[str] = []
@@ -128,5 +139,5 @@ def _address(
             devices += [(user_id, each) for each in device_ids if only_id in ("", each)]
     if is_event and not effect.is_delayed:
         space.looked_at += len(devices)
-    accepting, _ = yield from open_queues(space, devices, size_of(message))
-    return readers, accepting
+    accepting, full = yield from open_queues(space, devices, size_of(message))
+    return readers, accepting, full

@@ -4,6 +4,7 @@ keys, rows, group_rows   the key layout, and the rows of users and groups
 space                    what one command reads, writes and costs
 registry                 command declarations
 effects, outbox          cross-owner effects, and where those for other cells wait
+incarnations, previews   the owners of a reused ID; effects that their users already see
 placement                which rows this cell serves
 timers                   an index of rows by deadline
 invariants               the findings of invariant checks

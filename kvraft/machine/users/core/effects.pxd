@@ -3,14 +3,13 @@ cimport cython
 from kvraft.machine.plain cimport Outgoing
 from kvraft.machine.users.core.space cimport UserSpace
 
-cdef dict _HANDLERS
-cdef set _ALWAYS_POSTED
+cdef dict _KINDS
 
 @cython.final
 cdef class Effect:
-    cdef public object body, clock_ms, kind, prepared, revision
+    cdef public object arrival_revision, body, clock_ms, erased_ids, kind, prepared, revision
     cdef public Outgoing message
-    cdef public bint is_delayed, is_optional
+    cdef public bint is_delayed, is_optional, knows_owners
 
 @cython.final
 cdef class Route:

@@ -2,19 +2,19 @@
 
 Each kind of effect has one handler. For an owner in the same cell, it runs as part of the command. For any
 other, the effect waits in the `outbox` and the handler runs in that owner's cell. It cannot fail, and does
-nothing for an owner who no longer exists.
+nothing for an owner who has been erased, even if the ID has a new owner.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.plain import Outgoing, outgoing
-from kvraft.machine.users.core import outbox
+from kvraft.machine.users.core import incarnations, outbox
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.v1 import message_pb2
 
@@ -26,13 +26,31 @@ HOME = shards.HOME
 class Effect:
     """An effect in memory. `kind` names a field of `cell_pb2.Effect`, and `body` is its value."""
 
-    __slots__ = ("body", "clock_ms", "is_delayed", "is_optional", "kind", "message", "prepared", "revision")
+    __slots__ = (
+        "arrival_revision",
+        "body",
+        "clock_ms",
+        "erased_ids",
+        "is_delayed",
+        "is_optional",
+        "kind",
+        "knows_owners",
+        "message",
+        "prepared",
+        "revision",
+    )
 
     def __init__(self, space: UserSpace, kind: str, body: Any, message: Outgoing | None = None) -> None:
         self.kind, self.body = kind, body
         self.message: Any = message
         self.revision, self.clock_ms = space.revision, space.clock_ms
         """Those of the command that caused it."""
+        self.arrival_revision = space.revision
+        """The revision at which its owners first saw it."""
+        self.knows_owners = False
+        """Whether the command has read the owners' `incarnations.key`."""
+        self.erased_ids: Sequence[str] = ()
+        """The owners who were erased while it waited. The handler does not get them."""
         self.is_delayed = False
         """Whether it came through the outbox."""
         self.is_optional = False
@@ -45,18 +63,31 @@ Handler = Callable[[UserSpace, Any, Effect], Iterable[int] | None]
 """Receives the IDs of the owners. It may work in steps (`registry.Steps`)."""
 HandlerT = TypeVar("HandlerT", bound=Handler)
 
-_HANDLERS: dict[str, Handler] = {}
-_ALWAYS_POSTED: set[str] = set()
+Condition = Callable[[cell_pb2.Effect], bool] | bool
 
 
-def handler(kind: str, *, always_posted: bool = False) -> Callable[[HandlerT], HandlerT]:
-    """Declares the handler of a kind of effect. One that is `always_posted` exists only between cells."""
+class _Kind(NamedTuple):
+    handler: Handler
+    for_users: Condition
+    early: Condition
+    always_posted: bool
+
+
+_KINDS: dict[str, _Kind] = {}
+
+
+def handler(
+    kind: str, *, for_users: Condition = False, early: Condition = False, always_posted: bool = False
+) -> Callable[[HandlerT], HandlerT]:
+    """Declares the handler of a kind of effect.
+
+    `for_users`: the owners are users, whose incarnation is checked. `early`: it may take effect while a
+    backup pauses its channel, because a backup that has the effect without its command is still valid.
+    `always_posted`: it exists only between cells."""
 
     def declare(function: HandlerT) -> HandlerT:
-        assert kind not in _HANDLERS, f"{kind} is declared twice"
-        _HANDLERS[kind] = function
-        if always_posted:
-            _ALWAYS_POSTED.add(kind)
+        assert kind not in _KINDS, f"{kind} is declared twice"
+        _KINDS[kind] = _Kind(function, for_users, early, always_posted)
         return function
 
     return declare
@@ -96,25 +127,47 @@ class Route:
     def send(self, effect: Effect) -> Iterable[int]:
         """Like `send`, but returns the handler's steps, which the caller must run."""
         if self._remote and not (effect.is_optional and self.is_full()):
-            outbox.post(self._space, self._source, self._remote, _encode(effect))
-        return (self.local and _HANDLERS[effect.kind](self._space, self.local, effect)) or ()
+            _post(self._space, self._source, self._remote, effect)
+        return (self.local and _KINDS[effect.kind].handler(self._space, self.local, effect)) or ()
 
 
 def send(space: UserSpace, source_id: str, owners: Sequence[Owner], effect: Effect) -> None:
     """Applies an effect of the owner `source_id` to other owners, now or through the outbox."""
-    for _ in Route(space, source_id, owners, effect.kind not in _ALWAYS_POSTED).send(effect):
+    for _ in Route(space, source_id, owners, not _KINDS[effect.kind].always_posted).send(effect):
         pass
 
 
-def _encode(effect: Effect) -> cell_pb2.Effect:
+def _post(space: UserSpace, source: int, remote: dict[int, list[Owner]], effect: Effect) -> None:
     fields = {effect.kind: effect.body, "message": effect.message and effect.message.encoded}
-    return cell_pb2.Effect(revision=effect.revision, clock_ms=effect.clock_ms, **fields)
+    posted = cell_pb2.Effect(revision=effect.revision, clock_ms=effect.clock_ms, **fields)
+    outbox.share_message(space, source, posted, len(remote))
+    for destination, owners in remote.items():
+        posted.owner_ids[:] = [each for each in owners if isinstance(each, str)]
+        if effect.knows_owners and space.level >= features.INCARNATIONS:
+            posted.incarnations[:] = [incarnations.of(space.foreign, each) for each in posted.owner_ids]
+        outbox.post(space, source, destination, posted)
 
 
-def receive(space: UserSpace, posted: cell_pb2.Effect) -> Iterator[int]:
+def _holds(condition: Condition, posted: cell_pb2.Effect) -> bool:
+    return condition if isinstance(condition, bool) else condition(posted)
+
+
+def may_be_early(posted: cell_pb2.Effect) -> bool:
+    """Returns whether an effect may overtake a pause of its channel."""
+    return _holds(_KINDS[posted.WhichOneof("effect") or ""].early, posted)
+
+
+def receive(space: UserSpace, posted: cell_pb2.Effect, arrival_revision: int) -> Iterator[int]:
     """Applies an effect from another shard's outbox, in steps."""
-    kind = posted.WhichOneof("effect") or ""
-    message = outgoing(message_pb2.Message.FromString(posted.message)) if posted.message else None
-    effect = Effect(space, kind, getattr(posted, kind), message)
+    kind, message = posted.WhichOneof("effect") or "", message_pb2.Message.FromString(posted.message)
+    effect = Effect(space, kind, getattr(posted, kind), outgoing(message) if posted.message else None)
     effect.revision, effect.clock_ms, effect.is_delayed = posted.revision, posted.clock_ms, True
-    yield from _HANDLERS[kind](space, posted.owner_ids, effect) or ()
+    effect.arrival_revision, owner_ids = arrival_revision, posted.owner_ids[:]
+    if _holds(_KINDS[kind].for_users, posted):
+        effect.erased_ids = [
+            each
+            for at, each in enumerate(owner_ids)
+            if not incarnations.is_addressed(space.state, posted, at, message)
+        ]
+    remaining = [each for each in owner_ids if each not in effect.erased_ids]
+    yield from _KINDS[kind].handler(space, remaining, effect) or ()

@@ -101,6 +101,7 @@ class RowKind(IntEnum):
     INBOX = 6
     GROUP_HISTORY = 7
     MEDIA_LINK = 8
+    PREVIEW = 9
 
 
 OWNED = (_OWNED, _SENT)

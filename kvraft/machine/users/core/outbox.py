@@ -14,7 +14,7 @@ entries: it must not overtake them.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
@@ -77,22 +77,25 @@ def is_full(state: StateReader, source: int, destination: int) -> bool:
     return last - confirmed >= ENTRIES_MAX or size_bytes >= BYTES_MAX
 
 
-def post(space: UserSpace, source: int, remote: Mapping[int, Sequence[str | int]], effect: Effect) -> None:
-    """Appends an effect to the channel of each shard, for its owners there. It modifies `effect`."""
-    space.touched.cells = True
-    message_bytes = len(effect.message)
-    if len(remote) > 1 and message_bytes:
-        effect.body_id = _add_body(space, source, effect.message, len(remote))
+def share_message(space: UserSpace, source: int, effect: Effect, channels: int) -> None:
+    """Stores the message of an effect separately, if it will be posted to several channels."""
+    if channels > 1 and effect.message:
+        effect.body_id = _add_body(space, source, effect.message, channels)
         effect.message = b""
-    for destination, owner_ids in remote.items():
-        effect.owner_ids[:] = [each for each in owner_ids if isinstance(each, str)]
-        row, key = effect.SerializeToString(deterministic=True), _key(source, destination)
-        last, confirmed, size_bytes = find(space.state, source, destination)
-        space.put(key + (last + 1).to_bytes(8), row, None)
-        size_bytes += len(row) + (message_bytes if effect.body_id else 0)
-        space.put(key, _CHANNEL.pack(last + 1, confirmed, size_bytes), space.get(key))
-        if last == confirmed:
-            space.put(_index_key(source, destination), b"", None)
+
+
+def post(space: UserSpace, source: int, destination: int, effect: Effect) -> None:
+    """Appends an effect to a channel."""
+    space.touched.cells = True
+    row, key = effect.SerializeToString(deterministic=True), _key(source, destination)
+    last, confirmed, size_bytes = find(space.state, source, destination)
+    space.put(key + (last + 1).to_bytes(8), row, None)
+    size_bytes += len(row) + (
+        len(space.get(_body_key(source, effect.body_id)) or b"") if effect.body_id else 0
+    )
+    space.put(key, _CHANNEL.pack(last + 1, confirmed, size_bytes), space.get(key))
+    if last == confirmed:
+        space.put(_index_key(source, destination), b"", None)
 
 
 def _body_key(source: int, body_id: int) -> bytes:
@@ -157,13 +160,19 @@ def oldest_ms(state: StateReader, channels_max: int) -> int | None:
     return min((entry.effect.clock_ms for entry in firsts), default=None)
 
 
-def entries(state: StateReader, source: int, destination: int, count: int) -> Iterator[OutboxEntry]:
-    """Yields the first entries of a channel, with their messages."""
+def entries(
+    state: StateReader, source: int, destination: int, count: int, after: int = 0
+) -> Iterator[OutboxEntry]:
+    """Yields the first entries of a channel after a sequence number, with their messages. If `state` reads
+    another cell, those that are confirmed in the meantime are left out."""
     last, confirmed, _ = find(state, source, destination)
-    for seq in islice(range(confirmed + 1, last + 1), count):
+    for seq in islice(range(max(after, confirmed) + 1, last + 1), count):
         entry = OutboxEntry(source=source, destination=destination, seq=seq)
         entry.effect.ParseFromString(state.get(_key(source, destination) + seq.to_bytes(8)) or b"")
         if entry.effect.body_id:
             entry.effect.message = state.get(_body_key(source, entry.effect.body_id)) or b""
             entry.effect.body_id = 0
-        yield entry
+            if not entry.effect.message:
+                continue
+        if entry.effect.revision:
+            yield entry

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from kvraft.api.shards import shard_of
+from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine.shards import SEQUENCE_FLOOR, SERVED, first_slot, is_moving, of_row, served
 from kvraft.machine.users.core.space import UserSpace
 
 __all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "of_row", "served", "serves"]
+
+ALL_SHARDS = range(SHARDS)
 
 
 def serves(space: UserSpace, owner_id: str) -> bool:

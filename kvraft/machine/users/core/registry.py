@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from typing import Any, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
@@ -20,6 +20,8 @@ Handler = Callable[[UserSpace, Any], Message | SendResult | Failed | Steps]
 HandlerT = TypeVar("HandlerT", bound=Handler)
 Estimate = int | Callable[[StateReader, Any], int]
 Reads = Callable[[Any], Callable[[StateReader], object] | None]
+Followed = Callable[[Any], Iterable[tuple[str, str]]]
+Awaited = Callable[[StateReader, Any], Iterable[str | int]]
 
 PLAIN_WORK = 20
 """The work of a command that changes a few rows."""
@@ -34,6 +36,14 @@ class Declaration(NamedTuple):
     reads: Reads | None
     """Given a request, returns a function that reads the rows of other owners which the handler will read
     from `UserSpace.foreign`, or None if there are none."""
+    optional_reads: Reads | None
+    """Like `reads`, for rows that the handler can do without if their cell is unavailable."""
+    follows: Followed | None
+    """Returns pairs of owners: the effects of the first on the second must arrive before the command. It
+    needs `reads`."""
+    awaits: Awaited | None
+    """Given the state after the command, returns the owners or shards that must have its effects before the
+    response is sent, so that the caller reads its own write."""
 
 
 COMMANDS: dict[str, Declaration] = {}
@@ -41,13 +51,19 @@ COMMANDS: dict[str, Declaration] = {}
 
 
 def command(
-    kind: str, *, work: Estimate = PLAIN_WORK, reads: Reads | None = None
+    kind: str,
+    *,
+    work: Estimate = PLAIN_WORK,
+    reads: Reads | None = None,
+    optional_reads: Reads | None = None,
+    follows: Followed | None = None,
+    awaits: Awaited | None = None,
 ) -> Callable[[HandlerT], HandlerT]:
     """Declares a command and its handler."""
 
     def declare(handler: HandlerT) -> HandlerT:
         assert kind not in COMMANDS, f"{kind} is declared twice"
-        COMMANDS[kind] = Declaration(handler, work, reads)
+        COMMANDS[kind] = Declaration(handler, work, reads, optional_reads, follows, awaits)
         return handler
 
     return declare

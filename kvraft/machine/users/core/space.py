@@ -50,6 +50,8 @@ class UserSpace:
         "_written",
         "clock_ms",
         "foreign",
+        "has_foreign_rows",
+        "lacks_foreign_rows",
         "level",
         "looked_at",
         "migrated",
@@ -77,6 +79,8 @@ class UserSpace:
         """The status of each shard (`machine.shards`); None if the cluster is not sharded."""
         self.foreign: StateReader = self.state
         """Where the rows of other owners are read (`cells.foreign`)."""
+        self.has_foreign_rows = self.lacks_foreign_rows = False
+        """Whether other cells were read for the command, and whether one was unavailable."""
         self.looked_at = 0
         """Rows that the command read but did not write. Counted only where they may be many."""
         self._written = 0

@@ -7,13 +7,13 @@ Group roles are checked here and not at admission, because they may change while
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import Any
 
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
-from kvraft.machine.users.core import effects, group_rows
-from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.space import UserSpace
@@ -26,11 +26,21 @@ from kvraft.v1 import group_pb2, message_pb2
 # --- groups ---------------------------------------------------------------------------------------
 
 
+def _actor(_: StateReader, request: Any) -> list[str]:
+    """Returns the user whose history must show the membership event."""
+    return [request.actor_id] if request.actor_id else []
+
+
 def _creation_reads(request: group_pb2.CreateGroupRequest) -> Callable[[StateReader], object]:
     return reading(*memberships.invitation_keys((request.owner_id, *request.member_ids), request.owner_id))
 
 
-@command("create_group", work=MEMBERS_MAX, reads=_creation_reads)
+@command(
+    "create_group",
+    work=MEMBERS_MAX,
+    reads=_creation_reads,
+    awaits=lambda _, request: (request.owner_id, *request.member_ids),
+)
 def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> Steps:
     """Creates a group with its first members."""
     group_id = request.group.group_id
@@ -78,11 +88,12 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
     if request.etag and request.etag != group.etag:
         return Failed(Reason.ETAG_MISMATCH)
     yield memberships.work_ahead(group)
-    members = list(group_rows.members(space.state, request.group_id))
-    _remove(space, request.group_id, members)
+    departed = group_rows.member_ids(space.state, request.group_id)
+    for user_id in departed:
+        memberships.delete_member(space, request.group_id, user_id)
     memberships.delete_group(space, request.group_id)
     change = Change(change=message_pb2.MEMBERSHIP_CHANGE_DELETED)
-    yield from announce(space, group, request.actor_id, change, [each.user_id for each in members])
+    yield from memberships.depart(space, group, request.actor_id, change, departed)
     return group_pb2.DeleteGroupResponse(deleted=True)
 
 
@@ -93,6 +104,7 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
     "add_group_members",
     work=MEMBERS_MAX,
     reads=lambda request: reading(*memberships.invitation_keys(request.user_ids, request.actor_id)),
+    awaits=lambda state, request: (*_actor(state, request), *request.user_ids),
 )
 def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> Steps:
     """Atomically adds the users who are not members yet."""
@@ -117,7 +129,7 @@ def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> 
     return group_pb2.AddGroupMembersResponse(added=len(joined), group=group)
 
 
-@command("remove_group_members", work=MEMBERS_MAX)
+@command("remove_group_members", work=MEMBERS_MAX, awaits=_actor)
 def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersRequest) -> Steps:
     """Atomically removes the users who are members."""
     group_id = request.group_id
@@ -141,19 +153,21 @@ def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersReques
     ):
         return Failed(Reason.LAST_OWNER)
     yield memberships.work_ahead(group)
-    _remove(space, group_id, leaving)
+    departed = [each.user_id for each in leaving]
+    for user_id in departed:
+        memberships.delete_member(space, group_id, user_id)
     if everybody:
         memberships.delete_group(space, group_id)
     else:
         group.member_count -= len(leaving)
         memberships.put_group(space, group)
-    departed = [each.user_id for each in leaving]
     kind = message_pb2.MEMBERSHIP_CHANGE_LEFT if leaves else message_pb2.MEMBERSHIP_CHANGE_REMOVED
-    yield from announce(space, group, request.actor_id, Change(change=kind, user_ids=departed), departed)
+    change = Change(change=kind, user_ids=departed)
+    yield from memberships.depart(space, group, request.actor_id, change, departed)
     return group_pb2.RemoveGroupMembersResponse(removed=len(leaving))
 
 
-@command("set_group_member_role")
+@command("set_group_member_role", awaits=_actor)
 def set_member_role(space: UserSpace, request: group_pb2.SetGroupMemberRoleRequest) -> Steps:
     """Changes a member's role."""
     group_id = request.group_id
@@ -184,13 +198,6 @@ def _add(space: UserSpace, group_id: str, user_ids: Iterable[str], role: group_p
     for user_id in user_ids:
         member = group_pb2.GroupMember(user_id=user_id, role=role, join_revision=space.revision)
         memberships.put_member(space, group_id, member)
-
-
-def _remove(space: UserSpace, group_id: str, leaving: Iterable[group_pb2.GroupMember]) -> None:
-    user_ids = [member.user_id for member in leaving]
-    for user_id in user_ids:
-        memberships.delete_member(space, group_id, user_id)
-    effects.send(space, group_id, user_ids, Effect(space, "left", group_id))
 
 
 def _permitted(

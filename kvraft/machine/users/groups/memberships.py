@@ -11,7 +11,7 @@ from kvraft.machine import features, work
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
@@ -57,7 +57,11 @@ def _delete(space: UserSpace, row_key: bytes) -> None:
 
 def invitation_keys(user_ids: Iterable[str], actor_id: str) -> list[bytes]:
     """Returns the foreign rows that `invite` reads."""
-    return [key for each in user_ids for key in (keys.user_key(each), keys.blocked_key(each, actor_id))]
+    return [
+        key
+        for each in user_ids
+        for key in (keys.user_key(each), keys.blocked_key(each, actor_id), incarnations.key(each))
+    ]
 
 
 def invite(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: str) -> list[str] | Failed:
@@ -75,15 +79,17 @@ def invite(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: s
             return Failed(Reason.TOO_MANY_GROUPS, name=user_id)
         if not checks_blocks or blocks.scope(space.foreign, user_id, found[0].blocked, actor_id) is None:
             joined.append(user_id)
-    effects.send(space, group_id, joined, Effect(space, "joined", group_id))
+    effect = Effect(space, "joined", group_id)
+    effect.knows_owners = True
+    effects.send(space, group_id, joined, effect)
     return joined
 
 
-@effects.handler("joined")
+@effects.handler("joined", for_users=True)
 def _joined(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
-    for user_id in user_ids:
+    for user_id in (*effect.erased_ids, *user_ids):
         found, row_key = find_user(space.state, user_id), keys.user_group_key(user_id, effect.body)
-        if found is None:
+        if found is None or user_id in effect.erased_ids:
             yield from end_for_erased(space, user_id, effect.body, effect.revision)
             continue
         user, previous = found
@@ -91,6 +97,18 @@ def _joined(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterat
         user.groups += listed is None
         put_user(space, user_id, user, previous)
         space.put(row_key, effect.revision.to_bytes(8), listed)
+
+
+def depart(
+    space: UserSpace, group: group_pb2.Group, actor_id: str, change: Change, departed: Sequence[str]
+) -> Iterator[int]:
+    """Announces that members have been deleted, and removes the group from their lists."""
+    is_event_first = space.level >= features.INCARNATIONS
+    if is_event_first:
+        yield from announce(space, group, actor_id, change, departed)
+    effects.send(space, group.group_id, departed, Effect(space, "left", group.group_id))
+    if not is_event_first:
+        yield from announce(space, group, actor_id, change, departed)
 
 
 @effects.handler("left")
@@ -110,7 +128,7 @@ def end_for_erased(space: UserSpace, user_id: str, group_id: str, join_revision:
     return effects.Route(space, user_id, [group_id]).send(Effect(space, "erased", member))
 
 
-@effects.handler("erased")
+@effects.handler("erased", early=True)
 def _erased(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """If no owner is left, the admin who joined first becomes one, or else the member who did."""
     group_id, user_id = group_ids[0], effect.body.user_id

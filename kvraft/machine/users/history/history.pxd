@@ -8,5 +8,5 @@ from kvraft.machine.users.history.history_rows cimport Place, Thread, decode_thr
 cpdef add_direct(UserSpace space, str user_id, str peer_id, Effect effect, bint is_own)
 @cython.locals(place=Place, view=Thread)
 cpdef show(UserSpace space, str user_id, str group_id, Thread log, bint is_own)
-cdef _move_to_front(UserSpace space, Place place, Thread view, revision)
+cdef _move_to_front(UserSpace space, Place place, Thread view, revision, arrival)
 cdef _append(UserSpace space, Place place, Thread log, tuple limits, kind, Effect effect)

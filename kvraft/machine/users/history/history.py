@@ -6,7 +6,10 @@ they left, or from a sender they block fall between the spans of their view and 
 
 from __future__ import annotations
 
-from kvraft.machine.users.core import effects, keys, timers
+from collections.abc import Sequence
+
+from kvraft.machine import features
+from kvraft.machine.users.core import effects, keys, previews, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import retention
@@ -38,19 +41,22 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
         return
     row_key = place.thread()
     previous = space.get(row_key)
-    thread = Thread() if previous is None else decode_thread(previous)
+    thread = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
     if thread.floor_number and effect.revision <= thread.trimmed_revision:
         return
-    _move_to_front(space, place, thread, effect.revision)
+    _move_to_front(space, place, thread, effect.revision, effect.arrival_revision)
+    last_number = thread.last_number
     number = _append(space, place, thread, retention.of_user(user), MESSAGE, effect)
     if is_own:
-        thread.seen_number = max(number, thread.seen_number + (thread.seen_number >= number))
+        is_shifted = thread.seen_number >= number and thread.last_number > last_number
+        thread.seen_number = max(number, thread.seen_number + is_shifted)
     space.put(row_key, thread.encode(), previous)
 
 
-@effects.handler("keep_for_sender")
-def _keep_for_sender(space: UserSpace, _: object, effect: Effect) -> None:
-    add_direct(space, effect.message.sender_id, effect.message.user_id, effect, True)
+@effects.handler("keep_for_sender", for_users=True)
+def _keep_for_sender(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    for user_id in user_ids:
+        add_direct(space, user_id, effect.message.user_id, effect, True)
 
 
 def add_to_group(space: UserSpace, effect: Effect) -> None:
@@ -65,14 +71,14 @@ def add_to_group(space: UserSpace, effect: Effect) -> None:
 
 
 def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: bool) -> None:
-    """Extends a member's view by the last entry of the group's log."""
+    """Extends a member's view by the last entry of a log, which arrived at `log.active_revision`."""
     place = group_view(user_id, group_id)
     previous = space.get(place.thread())
-    view = Thread() if previous is None else decode_thread(previous)
+    view = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
     if previous is None:
         view.due_ms = space.clock_ms + retention.VIEW_CHECK_MS
         timers.put(space, view.due_ms, TIMER, place.thread())
-    _move_to_front(space, place, view, log.last_revision)
+    _move_to_front(space, place, view, log.last_revision, log.active_revision)
     before = log.last_number - 1
     if view.last_revision <= log.floor_revision():
         # Nothing that the view showed is left, and its numbers may be those of an earlier log.
@@ -82,17 +88,26 @@ def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: boo
         space.put(place.key(SPAN, view.last_revision), current_span(view).encode(), None)
         view.after_number, view.after_revision = before, log.last_revision - 1
     view.last_number, view.last_revision = log.last_number, log.last_revision
-    if is_own:
+    if is_own or log.last_revision <= view.read_revision:  # the user may have read its preview
         view.seen_number = log.last_number
     space.put(place.thread(), view.encode(), previous)
 
 
-def _move_to_front(space: UserSpace, place: Place, view: Thread, revision: int) -> None:
-    """Lists a conversation at the command's revision, before an entry with `revision` is added."""
+def _new_view(space: UserSpace, user_id: str, place: Place) -> Thread:
+    marker = None if space.shards is None else space.get(previews.marker_key(user_id, place.name))
+    if marker is not None:
+        space.delete(previews.marker_key(user_id, place.name), marker)
+    return Thread(read_revision=int.from_bytes(marker or b""))
+
+
+def _move_to_front(space: UserSpace, place: Place, view: Thread, revision: int, arrival: int) -> None:
+    """Moves a conversation up in its user's list, before an entry with `revision` is added."""
+    listed = view.listed_revision()
     if view.last_revision:
-        space.delete(place.activity(view.listed_revision()), keys.NO_ROW)
-    view.active_revision = 0 if revision == space.revision else space.revision
-    space.put(place.activity(space.revision), keys.NO_ROW, None)
+        space.delete(place.activity(listed), keys.NO_ROW)
+    listed = max(listed, arrival)
+    view.active_revision = 0 if listed == revision else listed
+    space.put(place.activity(listed), keys.NO_ROW, None)
 
 
 def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
@@ -105,19 +120,30 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
         log.trimmed_revision = revision - 1
         log.due_ms = effect.clock_ms + age_ms
         timers.put(space, log.due_ms, TIMER, place.thread())
-    if revision < log.last_revision:  # a sender's own message, which a message of the peer has overtaken
-        number -= _renumber_after(space, place, log, revision)
-        log.trimmed_revision = min(log.trimmed_revision, revision - 1)
-    else:
+    is_numbered = True
+    if revision > log.last_revision:
         log.last_revision = revision
-    log.last_number += 1
-    row = encode_entry(number, effect.clock_ms, kind, effect.message.encoded)
+    else:  # the user's own message, which one of the peer has overtaken
+        log.trimmed_revision = min(log.trimmed_revision, revision - 1)
+        if space.level >= features.UNNUMBERED_ENTRIES:
+            number, is_numbered = _number_before(space, place, log, revision), False
+        else:
+            number -= _renumber_after(space, place, log, revision)
+    log.last_number += is_numbered
+    log.unnumbered += not is_numbered
+    row = encode_entry(number, effect.clock_ms, kind, effect.message.encoded, is_numbered)
     space.put(place.key(ENTRY, revision), row, None)
     if kind != MESSAGE:
         space.put(place.key(SILENT, number), keys.NO_ROW, None)
-    if log.last_number - log.floor_number > count:
+    if log.last_number - log.floor_number + log.unnumbered > count:
         retention.trim(space, place, log, limits, 1)
     return number
+
+
+def _number_before(space: UserSpace, place: Place, log: Thread, revision: int) -> int:
+    for row in space.state.scan(*place.between(ENTRY, log.trimmed_revision, revision), reverse=True):
+        return decode_entry(*row).number
+    return log.floor_number
 
 
 def _renumber_after(space: UserSpace, place: Place, log: Thread, revision: int) -> int:

@@ -30,7 +30,7 @@ class HistoryCheck:
         self._place: Place | None = None
         """The thread whose rows are being checked."""
         self._thread: Thread | None = None
-        self._last_number = 0
+        self._last_number = self._unnumbered = 0
         self._silent = 0
         """Entries that need a SILENT row, less the rows seen."""
 
@@ -56,7 +56,9 @@ class HistoryCheck:
         """Completes the check of the current thread."""
         if self._place is not None and self._silent:
             self._found(COUNTER_LAW, self._place, "its index of deleted messages and events is inconsistent")
-        self._place, self._last_number, self._silent = None, 0, 0
+        if self._place is not None and self._thread and self._thread.unnumbered != self._unnumbered:
+            self._found(COUNTER_LAW, self._place, "its count of late entries is wrong")
+        self._place, self._last_number, self._silent, self._unnumbered = None, 0, 0, 0
 
     def _head(self, place: Place, thread: Thread) -> None:
         state = self._report.state
@@ -88,7 +90,8 @@ class HistoryCheck:
             self._found(UNREADABLE_ROW, place, f"row {row_key.hex()} has an unknown kind")
 
     def _entry(self, place: Place, entry: history_rows.Entry) -> None:
-        self._silent += entry.kind != history_rows.MESSAGE
+        self._silent += entry.kind != history_rows.MESSAGE and entry.is_numbered
+        self._unnumbered += not entry.is_numbered
         previous, self._last_number = self._last_number, entry.number
         message_pb2.Message.FromString(entry.message)
         log = self._thread
@@ -96,7 +99,10 @@ class HistoryCheck:
             return
         if not log.trimmed_revision < entry.revision <= log.last_revision:
             self._found(COUNTER_LAW, place, f"has an entry at revision {entry.revision}, outside its range")
-        elif entry.revision > log.cleared_revision and entry.number != max(previous, log.floor_number) + 1:
+        elif (
+            entry.revision > log.cleared_revision
+            and entry.number != max(previous, log.floor_number) + entry.is_numbered
+        ):
             self._found(COUNTER_LAW, place, f"lacks the entry before revision {entry.revision}")
 
     def _found(self, law: str, place: Place, detail: str) -> None:

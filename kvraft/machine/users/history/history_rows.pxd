@@ -5,14 +5,14 @@ cdef Py_ssize_t _THREAD_BYTES
 @cython.final
 cdef class Thread:
     cdef public object last_number, last_revision, due_ms, trimmed_revision, seen_number, read_revision
-    cdef public object floor_number, cleared_revision, after_number, after_revision, active_revision
+    cdef public object floor_number, cleared_revision, after_number, after_revision, active_revision, unnumbered
 
     cpdef listed_revision(self)
     cpdef floor_revision(self)
     cpdef bytes encode(self)
 
 cpdef Thread decode_thread(bytes row)
-cpdef bytes encode_entry(number, accept_ms, kind, bytes message)
+cpdef bytes encode_entry(number, accept_ms, kind, bytes message, bint is_numbered=*)
 
 @cython.final
 cdef class Place:

@@ -30,9 +30,10 @@ ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
 
 MESSAGE, EVENT, DELETED = range(3)
 """Kinds of entries."""
+_UNNUMBERED = 0x80
 
 # Little-endian, with the fields that are usually 0 last: trailing zeros are omitted.
-_THREAD = struct.Struct("<11Q")
+_THREAD = struct.Struct("<12Q")
 _THREAD_BYTES = _THREAD.size
 _ENTRY = struct.Struct("<QQB")
 _SPAN = struct.Struct("<4Q")
@@ -62,6 +63,8 @@ class Thread:
     """View: the start of its current span."""
     active_revision: int = 0
     """View: its position in the conversation list, if its last entry came from another shard."""
+    unnumbered: int = 0
+    """Log: how many of its entries are not `Entry.is_numbered`."""
 
     def listed_revision(self) -> int:
         """Returns the position of a view in the conversation list."""
@@ -85,14 +88,16 @@ class Thread:
             self.after_number,
             self.after_revision,
             self.active_revision,
+            self.unnumbered,
         ).rstrip(b"\0")
 
 
 def decode_thread(row: bytes) -> Thread:
     """Decodes a row. Raises struct.error."""
-    padded = row.ljust(_THREAD_BYTES, b"\0")
-    last, revision, due, trimmed, seen, read, floor, cleared, after, start, active = _THREAD.unpack(padded)
-    return Thread(last, revision, due, trimmed, seen, read, floor, cleared, after, start, active)
+    last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late = _THREAD.unpack(
+        row.ljust(_THREAD_BYTES, b"\0")
+    )
+    return Thread(last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late)
 
 
 class Span(NamedTuple):
@@ -127,17 +132,21 @@ class Entry(NamedTuple):
     kind: int
     message: bytes
     """An encoded `Message`."""
+    is_numbered: bool = True
+    """False for a user's own message that arrived after later ones. It repeats the number before it, and has
+    no SILENT row, because it is never unread."""
 
 
-def encode_entry(number: int, accept_ms: int, kind: int, message: bytes) -> bytes:
+def encode_entry(number: int, accept_ms: int, kind: int, message: bytes, is_numbered: bool = True) -> bytes:
     """Returns the row of an entry."""
-    return _ENTRY.pack(number, accept_ms, kind) + message
+    return _ENTRY.pack(number, accept_ms, kind if is_numbered else kind | _UNNUMBERED) + message
 
 
 def decode_entry(row_key: bytes, row: bytes) -> Entry:
     """Decodes a row. Raises struct.error."""
     number, accept_ms, kind = _ENTRY.unpack_from(row)
-    return Entry(keys.seq_of_row(row_key), number, accept_ms, kind, row[_ENTRY.size :])
+    revision, message = keys.seq_of_row(row_key), row[_ENTRY.size :]
+    return Entry(revision, number, accept_ms, kind & ~_UNNUMBERED, message, kind < _UNNUMBERED)
 
 
 @dataclass

@@ -63,19 +63,22 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
     age_ms, count = limits
     bounds = place.between(ENTRY, log.trimmed_revision, log.last_revision)
     doomed: list[tuple[history_rows.Entry, bytes, bytes]] = []
-    due_ms = 0
+    due_ms, unnumbered = 0, log.unnumbered
     for row_key, row in space.state.scan(*bounds):
         entry = history_rows.decode_entry(row_key, row)
-        is_surplus = entry.revision <= log.cleared_revision or entry.number <= log.last_number - count
+        remaining = log.last_number - entry.number + entry.is_numbered + unnumbered
+        is_surplus = entry.revision <= log.cleared_revision or remaining > count
         expire_ms = space.clock_ms if is_surplus else entry.accept_ms + age_ms
         if expire_ms > space.clock_ms or len(doomed) == entries_max:
             due_ms = max(expire_ms, space.clock_ms)
             break
         doomed.append((entry, row_key, row))
+        unnumbered -= not entry.is_numbered
+    log.unnumbered = unnumbered
     for entry, row_key, row in doomed:
         space.looked_at += work.of_row(row)
         space.delete(row_key, row)
-        if entry.kind != MESSAGE:
+        if entry.kind != MESSAGE and entry.is_numbered:
             space.delete(place.key(SILENT, entry.number), keys.NO_ROW)
         log.trimmed_revision, log.floor_number = entry.revision, max(log.floor_number, entry.number)
     return due_ms

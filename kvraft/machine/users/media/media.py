@@ -47,7 +47,7 @@ def reserve(
     if space.get(media_rows.OBJECTS + command.object_name) is not None:
         return Failed(Reason.MEDIA_UPLOAD_ABORTED)
     used = media_rows.usage(space.state, media_rows.usage_key(command.user_id))
-    if known is not None:
+    if known is not None and not known.withdrawn_create_ms:
         used.files -= 1
         used.size_bytes -= known.size_bytes
     if used.files >= MEDIA_FILES_MAX or 0 < command.quota_bytes < used.size_bytes + command.size_bytes:
@@ -62,7 +62,8 @@ def reserve(
     )
     put(space, file, row, space.clock_ms + command.timeout_ms)
     space.put(media_rows.OBJECTS + row.object_name, keys.NO_ROW, None)
-    _count(space, command.user_id, 1, row.size_bytes)
+    for row_key in (media_rows.usage_key(command.user_id), media_rows.TOTAL):
+        add_usage(space, row_key, 1, row.size_bytes)
     return media_pb2.ReserveMediaResponse()
 
 
@@ -71,7 +72,7 @@ def update_upload(space: UserSpace, command: _Update) -> media_pb2.UpdateUploadR
     """Renews, commits or aborts a reservation. Every step is idempotent."""
     file = media_rows.file_key(command.user_id, command.media_id)
     row = media_rows.find(space.state, file)
-    if row is None or row.object_name != command.object_name:
+    if row is None or row.object_name != command.object_name or row.withdrawn_create_ms:
         is_abort = command.step == _Update.STEP_ABORT
         return media_pb2.UpdateUploadResponse() if is_abort else Failed(Reason.MEDIA_UPLOAD_ABORTED)
     if not row.create_ms:
@@ -95,7 +96,7 @@ def delete(space: UserSpace, request: media_pb2.DeleteMediaRequest) -> media_pb2
     row = media_rows.find(space.state, file)
     if row is not None:
         remove(space, file, row)
-    return media_pb2.DeleteMediaResponse(deleted=row is not None)
+    return media_pb2.DeleteMediaResponse(deleted=row is not None and not row.withdrawn_create_ms)
 
 
 @command("bind_media_store")
@@ -149,7 +150,16 @@ def remove(space: UserSpace, file: bytes, row: MediaRow) -> None:
     space.delete(media_rows.OBJECTS + row.object_name, keys.NO_ROW)
     garbage = media_rows.garbage_key(space.revision, row.object_name)
     space.put(garbage, keys.NO_ROW, None)
-    _count(space, keys.owner_of_row(file), -1, -row.size_bytes)
+    add_usage(space, media_rows.TOTAL, -1, -row.size_bytes)
+    if not row.withdrawn_create_ms:
+        add_usage(space, media_rows.usage_key(keys.owner_of_row(file)), -1, -row.size_bytes)
+
+
+def set_withdrawn(space: UserSpace, file: bytes, row: MediaRow, *, is_withdrawn: bool) -> None:
+    """Hides a file and frees its quota, or reverses that. The caller writes the row."""
+    row.create_ms, row.withdrawn_create_ms = row.withdrawn_create_ms, row.create_ms
+    sign = -1 if is_withdrawn else 1
+    add_usage(space, media_rows.usage_key(keys.owner_of_row(file)), sign, sign * row.size_bytes)
 
 
 def unlink(space: UserSpace, file: bytes, message: bytes, object_name: bytes) -> None:
@@ -183,11 +193,6 @@ def after_restore(space: UserSpace) -> None:
     if row.marker:
         row.marker = b""
         space.put(media_rows.STORE, row.SerializeToString(deterministic=True), space.get(media_rows.STORE))
-
-
-def _count(space: UserSpace, user_id: str, files: int, size_bytes: int) -> None:
-    for row_key in (media_rows.usage_key(user_id), media_rows.TOTAL):
-        add_usage(space, row_key, files, size_bytes)
 
 
 def add_usage(space: UserSpace, row_key: bytes, files: int, size_bytes: int) -> None:

@@ -90,7 +90,7 @@ class MediaCheck:
 
     def _file(self, subject: str, file: bytes, row: MediaRow) -> None:
         found = self._report.found
-        for usage in (self._user, self._total):
+        for usage in (self._total,) if row.withdrawn_create_ms else (self._user, self._total):
             usage.files += 1
             usage.size_bytes += row.size_bytes
         shares = sum(1 for _ in self._report.state.scan(*media_rows.shares_range(file)))

@@ -17,6 +17,7 @@ from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.accounts.fanout import Recipient
 from kvraft.machine.users.core import effects, group_rows, keys
 from kvraft.machine.users.core.effects import Effect
@@ -25,8 +26,11 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.media import media, media_rows
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import message_pb2
+from kvraft.v1 import contact_pb2, message_pb2
 
+WITHDRAWN_MS = 10_000
+"""How long a sharded cluster keeps a file after its last share. A message that another cell has accepted in
+the meantime restores it."""
 _Share = cell_pb2.Effect.MediaShare
 
 
@@ -47,9 +51,28 @@ def _is_shared(state: StateReader, file: bytes, row: MediaRow, viewer_id: str) -
         # An earlier share was for an erased user who had the same ID.
         if viewer in share.readers and since is not None and int.from_bytes(since, "big") <= share.revision:
             return True
-        if share.group_id and viewer not in share.excluded and _was_member(state, share, viewer_id):
+        if (
+            share.group_id
+            and viewer not in share.excluded
+            and _was_member(state, share, viewer_id)
+            and not (share.is_unchecked and _blocks_sender(state, row, share, viewer_id))
+        ):
             return True
     return False
+
+
+def _blocks_sender(state: StateReader, row: MediaRow, share: MediaShareRow, viewer_id: str) -> bool:
+    return any(
+        each.scope == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
+        and _digest(row, each.user_id) in share.readers
+        for each in blocks.scan(state, viewer_id)
+    )
+
+
+def group_blockers(state: StateReader, message: Outgoing | message_pb2.Message) -> list[str]:
+    """Returns the members of a message's group who block its sender."""
+    members = group_rows.member_ids(state, message.group_id)
+    return [each for each in members if blocks.rejects(state, each, message)]
 
 
 def _was_member(state: StateReader, share: MediaShareRow, viewer_id: str) -> bool:
@@ -114,24 +137,29 @@ def _share(
     blockers = [user_id for user_id, _, is_blocking in addressed if is_blocking]
     share = MediaShareRow(revision=space.revision, group_id=message.group_id)
     if message.group_id:
+        if space.has_foreign_rows and space.level >= features.CROSS_CELL_MEDIA:
+            blockers, share.is_unchecked = group_blockers(space.foreign, message), space.lacks_foreign_rows
         share.excluded.extend(_digest(row, user_id) for user_id in blockers)
     is_received = not message.group_id and not blockers
     destination_id = message.group_id or message.user_id
     for user_id in (message.sender_id, message.user_id) if is_received else (message.sender_id,):
         share.readers.append(_digest(row, user_id))
-        effects.send(space, destination_id, [user_id], Effect(space, "media_reader", True))
+        effect = Effect(space, "media_reader", True)
+        effect.knows_owners = True
+        effects.send(space, destination_id, [user_id], effect)
     return share
 
 
-@effects.handler("media_reader")
+@effects.handler("media_reader", for_users=True, early=True)
 def _add_reader(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
     """Records since when a user is a reader, unless that is known."""
-    reader = media_rows.reader_key(user_ids[0])
-    if space.get(reader) is None and space.get(keys.user_key(user_ids[0])) is not None:
-        space.put(reader, effect.revision.to_bytes(8, "big"), None)
+    for user_id in user_ids:
+        reader = media_rows.reader_key(user_id)
+        if space.get(reader) is None and space.get(keys.user_key(user_id)) is not None:
+            space.put(reader, effect.revision.to_bytes(8, "big"), None)
 
 
-@effects.handler("media_share")
+@effects.handler("media_share", early=True)
 def _add_share(space: UserSpace, _: object, effect: Effect) -> None:
     """Stores a share with its file, which may have been deleted in the meantime."""
     share = effect.body
@@ -142,22 +170,30 @@ def _add_share(space: UserSpace, _: object, effect: Effect) -> None:
     previous = space.get(share.file + share.message)
     space.put(share.file + share.message, share.row.SerializeToString(deterministic=True), previous)
     if previous is None:
+        if row.withdrawn_create_ms:
+            media.set_withdrawn(space, share.file, row, is_withdrawn=False)
         row.references += 1
         media.put(space, share.file, row, row.expire_ms)
 
 
-def withdraw(space: UserSpace, request: message_pb2.DeleteMessageRequest, revision: int) -> None:
-    """Withdraws the access that the message of this revision gave."""
+def linked_files(state: StateReader, request: message_pb2.DeleteMessageRequest) -> tuple[bytes, list[bytes]]:
+    """Returns the digest of a message, and the keys of the files that still list it."""
     digest = media_rows.message_digest(
         request.sender_id, request.message_id, request.user_id, request.group_id
     )
-    for _, file in list(media_rows.prefixed(space.state, media_rows.link_key(digest))):
+    return digest, [file for _, file in media_rows.prefixed(state, media_rows.link_key(digest))]
+
+
+def withdraw(space: UserSpace, request: message_pb2.DeleteMessageRequest, revision: int) -> None:
+    """Withdraws the access that the message of this revision gave."""
+    digest, files = linked_files(space.state, request)
+    for file in files:
         share = _Share(file=file, message=digest, row=MediaShareRow(revision=revision))
         effect = Effect(space, "media_withdrawal", share)
         effects.send(space, request.group_id or request.user_id, [keys.owner_of_row(file)], effect)
 
 
-@effects.handler("media_withdrawal")
+@effects.handler("media_withdrawal", early=True)
 def _remove_share(space: UserSpace, _: object, effect: Effect) -> None:
     """Deletes a share, if it exists. A file goes with its last reference."""
     file, digest = effect.body.file, effect.body.message
@@ -166,13 +202,15 @@ def _remove_share(space: UserSpace, _: object, effect: Effect) -> None:
         return
     if MediaShareRow.FromString(share).revision != effect.body.row.revision:
         return  # of another message with the same ID
-    if row.references == 1:
+    if row.references == 1 and (space.shards is None or space.level < features.CROSS_CELL_MEDIA):
         media.remove(space, file, row)
         return
     media.unlink(space, file, digest, row.object_name)
     space.delete(file + digest, share)
     row.references -= 1
-    media.put(space, file, row, row.due_ms)
+    if not row.references:
+        media.set_withdrawn(space, file, row, is_withdrawn=True)
+    media.put(space, file, row, row.due_ms if row.references else space.clock_ms + WITHDRAWN_MS)
 
 
 def _digest(row: MediaRow, user_id: str) -> bytes:

@@ -17,7 +17,7 @@ from kvraft.machine import work
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device, devices_of
@@ -52,15 +52,19 @@ def _work(state: StateReader, request: Request) -> int:
 
 
 def _reads(request: Request) -> Callable[[StateReader], object] | None:
-    own_log = history_rows.direct(request.sender_id, request.user_id)
-    return (
-        None
-        if request.group_id
-        else reading(own_log.owner, own_log.key(history_rows.ENTRY, request.revision))
+    if request.group_id:
+        return None
+    log = history_rows.direct(request.sender_id, request.user_id)
+    return reading(
+        log.owner, log.key(history_rows.ENTRY, request.revision), incarnations.key(request.sender_id)
     )
 
 
-@command("edit_message", work=_work, reads=_reads)
+def _deletion_awaits(state: StateReader, request: message_pb2.DeleteMessageRequest) -> list[str]:
+    return [request.sender_id, *map(keys.owner_of_row, media_shares.linked_files(state, request)[1])]
+
+
+@command("edit_message", work=_work, reads=_reads, awaits=lambda _, request: [request.sender_id])
 def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     """Replaces the payload of a message."""
     event = _event(space, request)
@@ -80,7 +84,7 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
 
 
-@command("delete_message", work=_work, reads=_reads)
+@command("delete_message", work=_work, reads=_reads, awaits=_deletion_awaits)
 def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps:
     """Deletes a message for everyone."""
     event = _event(space, request)
@@ -106,7 +110,9 @@ def _change(
         _change_entry(space, history_rows.group_log(event.group_id), event)
     rows = [{"key": "\0".join(device).encode(), "value": payload} for device, payload in payloads.items()]
     change = cell_pb2.Effect.Change(payloads=rows)
-    yield from target.route.send(Effect(space, "change", change, outgoing(event)))
+    effect = Effect(space, "change", change, outgoing(event))
+    effect.knows_owners = not event.group_id
+    yield from target.route.send(effect)
 
 
 def _event(space: UserSpace, request: Request) -> message_pb2.Message:
@@ -149,7 +155,7 @@ def _sent_entry(
     return entry if (message.sender_id, message.message_id) == (sender_id, message_id) else None
 
 
-@effects.handler("change")
+@effects.handler("change", for_users=True)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """Changes the copies of these users and queues the event, which describes the change completely."""
     event = message_pb2.Message.FromString(effect.message.encoded)
@@ -174,8 +180,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     for batch in [[each] for each in notified if each in payloads] if payloads else [notified]:
         own = device_payloads.with_payload(effect.message, payloads[batch[0]]) if payloads else effect.message
         space.looked_at += len(batch)
-        accepting, _ = yield from fanout.open_queues(space, batch, fanout.size_of(own))
-        yield from fanout.enqueue(space, Effect(space, "enqueue", fanout.Order(), own), accepting)
+        accepting, full = yield from fanout.open_queues(space, batch, fanout.size_of(own))
+        yield from fanout.enqueue(space, Effect(space, "enqueue", fanout.Order(), own), accepting, full)
 
 
 def _target_of(event: message_pb2.Message) -> message_pb2.MessageEvent.Target:
@@ -222,11 +228,11 @@ def _change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> N
         for field, _ in message.ListFields():
             if field.name not in _KEPT_WHEN_DELETED:
                 message.ClearField(field.name)
-        space.put(log.key(history_rows.SILENT, entry.number), keys.NO_ROW, None)
+        if entry.is_numbered:
+            space.put(log.key(history_rows.SILENT, entry.number), keys.NO_ROW, None)
     row_key, encoded = (
         log.key(history_rows.ENTRY, entry.revision),
         message.SerializeToString(deterministic=True),
     )
-    space.put(
-        row_key, history_rows.encode_entry(entry.number, entry.accept_ms, kind, encoded), space.get(row_key)
-    )
+    row = history_rows.encode_entry(entry.number, entry.accept_ms, kind, encoded, entry.is_numbered)
+    space.put(row_key, row, space.get(row_key))

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import islice
 
 from kvraft.api.limits import DEVICES_MAX, MEMBERS_MAX, READ_RECEIPT_MESSAGES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, keys, previews
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.space import UserSpace
@@ -38,28 +39,63 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     if space.get(keys.user_key(user_id)) is None:
         return Failed(Reason.USER_NOT_FOUND, name=user_id)
     place = history_rows.view_of(user_id, peer_id, group_id)
-    conversation = conversations.find(space.foreign, place)
-    if conversation is None:
+    conversation, previewed = conversations.find(space.foreign, place), _previewed(space, request)
+    row, marker_key = space.get(place.thread()), previews.marker_key(user_id, place.name)
+    if conversation is not None:
+        old, (view, unread_count) = conversation.view, conversation.after_reading(request.through_revision)
+    elif previewed:
+        old, unread_count = history_rows.decode_thread(row or b""), 0
+        old.read_revision = old.read_revision or int.from_bytes(space.get(marker_key) or b"")
+        view = old
+    else:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
-    view, unread_count = conversation.after_reading(request.through_revision)
+    for revision, message in previewed:
+        if revision <= max(request.through_revision, view.read_revision):
+            view = replace(view, read_revision=max(revision, view.read_revision))
+        elif message.HasField("event"):
+            continue
+        elif message.sender_id != user_id:
+            unread_count += 1
+        else:
+            unread_count = conversation.after_reading(revision)[1] if conversation and not group_id else 0
     response = history_pb2.MarkReadResponse(read_revision=view.read_revision, unread_count=unread_count)
-    before = conversation.view.read_revision
+    before = old.read_revision
     if view.read_revision == before:
         return response
     # A view has no more senders than entries since the last marker, nor than a group has members.
-    senders_max = min(MEMBERS_MAX, view.seen_number - conversation.view.seen_number) if group_id else 1
+    senders_max = min(MEMBERS_MAX, view.seen_number - old.seen_number) if group_id else 1
     yield work.ahead_for_queues(senders_max * DEVICES_MAX)
-    space.put(place.thread(), view.encode(), space.get(place.thread()))
+    if row is None:
+        space.put(marker_key, view.read_revision.to_bytes(8), space.get(marker_key))
+    else:
+        space.put(place.thread(), view.encode(), row)
+    if group_id:
+        before = max(before, view.after_revision if conversation else previewed[0][0] - 1)
+    elif previewed:  # retention may drop older entries for them
+        conversation = conversations.find(previews.including(space.state, user_id), place)
+    entries = conversation.entries(before, view.read_revision, reverse=True) if conversation else ()
+    yield from _share(space, request, before, view.read_revision, entries)
+    return response
+
+
+def _share(
+    space: UserSpace,
+    request: history_pb2.MarkReadRequest,
+    after_revision: int,
+    through_revision: int,
+    entries: Iterable[history_rows.Entry],
+) -> Iterator[int]:
+    """Reports newly read entries to the user's other devices and to the other participants."""
+    user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
     envelope = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
-    envelope.event.read.through_revision = view.read_revision
+    envelope.event.read.through_revision = through_revision
     event = outgoing(envelope)
     effects.send(space, user_id, [user_id], _notification(space, event, honors_blocks=False))
     is_blocking = not group_id and blocks.scope(space.state, user_id, 1, peer_id) is not None
     if request.suppress_receipt or is_blocking or peer_id == user_id:
-        return response
-    marker = cell_pb2.Effect.Marker(after_revision=max(before, view.after_revision if group_id else 0))
+        return
+    marker = cell_pb2.Effect.Marker(after_revision=after_revision)
     if not group_id:
-        entries = conversation.entries(before, view.read_revision, reverse=True)
         marker.notifies = any(_senders(space, entries, user_id))
     elif space.shards is not None:  # the group's cell may not have the reader's rows
         marker.blocked_ids.extend(each.user_id for each in blocks.scan(space.state, user_id))
@@ -67,29 +103,42 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     effect = Effect(space, "marker", marker, event)
     effect.is_optional = True
     yield from Route(space, user_id, [group_id or peer_id]).send(effect)
-    return response
 
 
-@effects.handler("marker")
-def _receive(space: UserSpace, _: object, effect: Effect) -> Iterator[int]:
+def _previewed(
+    space: UserSpace, request: history_pb2.MarkReadRequest
+) -> list[tuple[int, message_pb2.Message]]:
+    """Returns the revision and message of each previewed entry of the conversation."""
+    found = []
+    for _, preview in previews.of_user(space.state, request.user_id) if space.shards else ():
+        message = message_pb2.Message.FromString(preview.message)
+        is_entry = preview.keep_for_sender or preview.enqueue.log_number
+        if is_entry and (message.user_id, message.group_id) == (request.peer_id, request.group_id):
+            found.append((preview.revision, message))
+    return found
+
+
+@effects.handler(
+    "marker", for_users=lambda posted: not message_pb2.Message.FromString(posted.message).group_id
+)
+def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """Stores a marker with the log of the group or peer, and queues the receipts."""
     event, marker = effect.message, effect.body
     reader_id, group_id = event.sender_id, event.group_id
     through = message_pb2.Message.FromString(event.encoded).event.read.through_revision
     if group_id:
-        if group_rows.member(space.state, group_id, reader_id) is None:
+        if not _is_member(space, group_id, reader_id, effect.revision):
             return
         log, blocked = history_rows.group_log(group_id), set(marker.blocked_ids)
         rows = space.state.scan(
             *log.between(history_rows.ENTRY, marker.after_revision, through), reverse=True
         )
+        senders = _senders(space, (history_rows.decode_entry(*row) for row in rows), reader_id)
         user_ids = [
-            each
-            for each in _senders(space, (history_rows.decode_entry(*row) for row in rows), reader_id)
-            if each not in blocked and group_rows.member(space.state, group_id, each) is not None
+            each for each, at in senders if each not in blocked and _is_member(space, group_id, each, at)
         ]
     else:
-        if blocks.scope(space.state, event.user_id, 1, reader_id) is not None:
+        if not owner_ids or blocks.scope(space.state, event.user_id, 1, reader_id) is not None:
             return
         log = history_rows.direct(event.user_id, reader_id)
         user_ids = [event.user_id] if marker.notifies else []
@@ -99,18 +148,26 @@ def _receive(space: UserSpace, _: object, effect: Effect) -> Iterator[int]:
     yield from Route(space, group_id or event.user_id, user_ids).send(receipt)
 
 
+def _is_member(space: UserSpace, group_id: str, user_id: str, revision: int) -> bool:
+    """Returns whether a user has been a member since a revision. The ID may have had another owner."""
+    member = group_rows.member(space.state, group_id, user_id)
+    return member is not None and (member.join_revision < revision or space.level < features.INCARNATIONS)
+
+
 def _notification(space: UserSpace, event: Outgoing, *, honors_blocks: bool) -> Effect:
     """Returns the effect that queues a `read` event. A later marker of the same reader replaces it."""
     key = collapse_keys.internal("read", event.sender_id, event.user_id, event.group_id)
     return Effect(space, "enqueue", fanout.Order(collapse_key=key, honors_blocks=honors_blocks), event)
 
 
-def _senders(space: UserSpace, entries: Iterable[history_rows.Entry], reader_id: str) -> Iterator[str]:
-    """Yields each other user who sent one of the first entries, once."""
+def _senders(
+    space: UserSpace, entries: Iterable[history_rows.Entry], reader_id: str
+) -> Iterator[tuple[str, int]]:
+    """Yields each other user who sent one of the first entries, with the revision of the first such."""
     seen = {reader_id}
     for entry in islice(entries, READ_RECEIPT_MESSAGES_MAX):
         space.looked_at += work.of_row(entry.message)
         sender_id = message_pb2.Message.FromString(entry.message).sender_id
         if entry.kind == history_rows.MESSAGE and sender_id not in seen:
             seen.add(sender_id)
-            yield sender_id
+            yield sender_id, entry.revision

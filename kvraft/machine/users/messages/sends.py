@@ -8,18 +8,19 @@ an answer that looks the same and has a revision of its own.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 
 from kvraft.api import media_uris
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.accounts.fanout import Order, Recipient
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device
@@ -45,21 +46,58 @@ _Times = tuple[int, int]
 """When a message is queued (0: now) and when it expires (0: after the default time), by replicated time."""
 
 
+def _file_of(request: message_pb2.SendMessageRequest) -> tuple[str, str] | None:
+    return media_uris.parse(request.message.media.uri) if request.message.HasField("media") else None
+
+
+def _has_copies(request: message_pb2.SendMessageRequest) -> bool:
+    """Returns whether a direct message is also stored with its sender."""
+    has_option = request.keep_history or request.copy_to_sender or bool(request.device_payloads)
+    return has_option and not request.message.group_id
+
+
 def _reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], None] | None:
-    sender_id = request.message.sender_id
-    file = media_uris.parse(request.message.media.uri) if request.message.HasField("media") else None
+    sender_id, file = request.message.sender_id, _file_of(request)
 
     def read(state: StateReader) -> None:
+        state.get(incarnations.key(sender_id))
         if request.device_payloads:
             state.get(keys.user_key(sender_id))
         if file is not None:
             media_shares.reader_floor(state, sender_id)
             media_shares.readable(state, *file, sender_id)
 
-    return read if request.device_payloads or file is not None else None
+    return read if file is not None or _has_copies(request) else None
 
 
-@command("send_message", work=lambda state, request: estimate(state, request.message.group_id), reads=_reads)
+def _optional_reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], object] | None:
+    has_group_file = request.message.group_id and _file_of(request)
+    return partial(media_shares.group_blockers, message=request.message) if has_group_file else None
+
+
+def _follows(request: message_pb2.SendMessageRequest) -> Iterator[tuple[str, str]]:
+    """A reply follows the copies of the question, and a forward follows the share of its file."""
+    message = request.message
+    if _has_copies(request):
+        yield message.sender_id, message.user_id
+    if (file := _file_of(request)) is not None:
+        yield message.sender_id, file[0]
+
+
+def _awaits(_: StateReader, request: message_pb2.SendMessageRequest) -> list[str]:
+    if (file := _file_of(request)) is not None:
+        return [request.message.sender_id, file[0]]
+    return [request.message.sender_id] if request.keep_history or _has_copies(request) else []
+
+
+@command(
+    "send_message",
+    work=lambda state, request: estimate(state, request.message.group_id),
+    reads=_reads,
+    optional_reads=_optional_reads,
+    follows=_follows,
+    awaits=_awaits,
+)
 def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed | Steps:
     """Queues a message, or answers what it was answered before."""
     message = outgoing(request.message)
@@ -146,6 +184,7 @@ def _queue(
     for position, queue in enumerate(accepting):
         result.add_device(queue.device_id, seqs[position])
     for queue in full:
+        queue.drop()
         result.add_device(queue.device_id, None)
     return result
 
@@ -173,6 +212,8 @@ def _queue_payloads(  # noqa: PLR0917
         seq = None
         if queue in accepting:
             (seq,) = enqueue(new_entry(space, copy, 1, times, collapse_key), [queue], times[0])
+        else:
+            queue.drop()
         result.add_device(queue.device_id, seq)
     return result
 
@@ -193,6 +234,11 @@ def _prepare_for_sender(space: UserSpace, message: Outgoing) -> Failed | None:
     return Failed(Reason.OUTBOX_FULL) if is_full else None
 
 
+def _knows_sender(space: UserSpace, message: Outgoing) -> bool:
+    """A node reads nothing for a sender in its own cell, who may have moved away since."""
+    return space.has_foreign_rows or placement.serves(space, message.sender_id)
+
+
 def _copy_to_sender(
     space: UserSpace,
     message: Outgoing,
@@ -207,12 +253,14 @@ def _copy_to_sender(
         if owner_id == message.sender_id:
             order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=own_key, device_id=device_id)
             effect = Effect(space, "enqueue", order, _for_device(message, payloads, owner_id, device_id))
+            effect.knows_owners = _knows_sender(space, message)
             effects.send(space, message.user_id, (owner_id,), effect)
 
 
 def _keep(space: UserSpace, message: Outgoing, is_blocked: bool) -> None:
     """Appends a direct message to both sides of its conversation. A blocked sender keeps theirs."""
     effect = Effect(space, "keep_for_sender", True, message)
+    effect.knows_owners = _knows_sender(space, message)
     if not is_blocked and message.sender_id != message.user_id:
         history.add_direct(space, message.user_id, message.sender_id, effect, False)
     effects.send(space, message.user_id, (message.sender_id,), effect)
@@ -239,7 +287,8 @@ def _send_to_group(
     accepting = [each for each in with_room if each.user_id not in blockers] if blockers else with_room
     order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=collapse_key, honors_blocks=True)
     effect = Effect(space, "enqueue", order, message)
-    effect.prepared = [user_id for user_id, _, is_blocking in to if not is_blocking], accepting
+    readers = [user_id for user_id, _, is_blocking in to if not is_blocking]
+    effect.prepared = readers, accepting, [each for each in full if each.user_id not in blockers]
     if message.keep_history:
         history.add_to_group(space, effect)
     yield from route.send(effect)
@@ -248,6 +297,8 @@ def _send_to_group(
     if not accepting and not pending:
         outcome = _BLOCKED if with_room else _NO_RECIPIENTS
     result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
+    if pending and space.level >= features.DROP_COUNTS:
+        result.add_pending_members(pending)
     record.remember(result)
     for queue in full[:FULL_RESULTS_MAX]:
         result.add_device(queue.device_id, None, queue.user_id)

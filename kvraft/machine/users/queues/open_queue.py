@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 
+from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
@@ -76,6 +77,12 @@ class OpenQueue:
         self._appended = True
         self._add_deadline(entry.expire_ms)
         return seq
+
+    def drop(self) -> None:
+        """Counts a message for which there is no room, and closes the queue."""
+        if self._space.level >= features.DROP_COUNTS:
+            self.row.dropped += 1
+            self.close()
 
     def schedule(self, entry: EntryRow, encoded: bytes, due_ms: int) -> None:
         """Stores a scheduled message."""

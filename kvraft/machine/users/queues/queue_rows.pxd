@@ -9,7 +9,7 @@ cdef bytes _PADDING
 cdef class QueueRow:
     cdef public object next_seq, due_ms, live, live_bytes, ack_floor, acked, default_from_seq
     cdef public object expired, collapsed, dead, purged, scheduled, scheduled_bytes, dead_letters
-    cdef public object suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push
+    cdef public object suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push, dropped
 
     cpdef bytes encode(self)
 

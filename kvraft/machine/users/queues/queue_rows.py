@@ -10,7 +10,7 @@ import struct
 from dataclasses import dataclass
 
 # The fields in order, little-endian. Those that are usually 0 come last, because trailing zeros are omitted.
-_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQQ")
+_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQQQ")
 _QUEUE_BYTES = _QUEUE.size
 _BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
 """The first six fields. Sending and acknowledging leave the others at 0."""
@@ -53,6 +53,7 @@ class QueueRow:
     """The most recently skipped range."""
     push: int = 0
     """The device's state in the push feed (`push_feed`); 0 without a push token."""
+    dropped: int = 0
 
     def skip_through(self, seq: int) -> None:
         """Makes the next sequence number greater than `seq`."""
@@ -82,6 +83,7 @@ class QueueRow:
                 or self.dead_letters
                 or self.suspect_seq
                 or self.attempts
+                or self.dropped
             )
             or (self.skipped or self.skipped_after_seq or self.skipped_through_seq or self.push)
         ):
@@ -110,6 +112,7 @@ class QueueRow:
             self.skipped_after_seq,
             self.skipped_through_seq,
             self.push,
+            self.dropped,
         ).rstrip(b"\0")
 
 

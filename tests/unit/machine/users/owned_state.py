@@ -76,7 +76,7 @@ def slot_of_owner(request: Message) -> bytes | None:
 
 def _is_allowed(frame: FrameType | None, is_read: bool) -> bool:
     """Effects may touch other owners, and a command that declares foreign reads may read them."""
-    allowed = {handler.__code__ for handler in effects._HANDLERS.values()}
+    allowed = {kind.handler.__code__ for kind in effects._KINDS.values()}
     allowed |= {each.handler.__code__ for each in COMMANDS.values() if is_read and each.reads}
     allowed |= {sends._send_to_group.__code__} if is_read else set()
     while frame is not None and frame.f_code not in allowed:

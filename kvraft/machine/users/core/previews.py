@@ -1,0 +1,127 @@
+"""Previews: effects that a user's reads include before they are applied (`cells.inbox`).
+
+A backup pauses all channels, but users must still read their own writes. Reads therefore apply the user's
+previews to a copy in memory. A restore deletes them, so they are not part of a backup's consistent state.
+
+    04 <first slot of the shard> 09 <user> 00 <from 2> <seq>      the revision of arrival, and the `Effect`
+    04 <first slot of the shard> 09 <user> 00 ff <name>           the read marker of a conversation that has
+                                                                  only previews
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import merge
+from itertools import groupby
+from operator import itemgetter
+
+from sortedcontainers import SortedDict
+
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
+from kvraft.machine import features, shards
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.space import KvSpace
+from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core.space import Touched, UserSpace
+from kvraft.storage.interfaces import StateReader
+
+_VISIBLE = ("keep_for_sender", "change", "joined", "left")
+"""With group messages, the effects that change a user's history or list of groups."""
+_MARKERS = b"\xff"
+
+
+def _shard_prefix(shard: int) -> bytes:
+    return shards.OWNERS + shards.first_slot(shard) + bytes((keys.RowKind.PREVIEW,))
+
+
+def _prefix(user_id: str) -> bytes:
+    return _shard_prefix(shard_of(user_id)) + user_id.encode() + b"\0"
+
+
+def _key(user_id: str, entry: OutboxEntry) -> bytes:
+    return _prefix(user_id) + entry.source.to_bytes(2) + entry.seq.to_bytes(8)
+
+
+def marker_key(user_id: str, name: bytes) -> bytes:
+    """Returns the key of a read marker that waits for its conversation."""
+    return _prefix(user_id) + _MARKERS + name
+
+
+def add(space: UserSpace, entry: OutboxEntry) -> None:
+    """Stores a preview for each owner, if the entry changes what they read."""
+    effect = entry.effect
+    if effect.WhichOneof("effect") in _VISIBLE or effect.enqueue.log_number:
+        own = Effect()
+        own.CopyFrom(effect)
+        for at, user_id in enumerate(effect.owner_ids):
+            own.owner_ids[:], own.incarnations[:] = [user_id], effect.incarnations[at : at + 1]
+            row = space.revision.to_bytes(8) + own.SerializeToString(deterministic=True)
+            space.put(_key(user_id, entry), row, None)
+
+
+def remove(space: UserSpace, entry: OutboxEntry) -> int:
+    """Deletes the previews of an entry. Returns the revision at which they arrived, or 0."""
+    revision = 0
+    for user_id in entry.effect.owner_ids:
+        if (row := space.get(_key(user_id, entry))) is not None:
+            space.delete(_key(user_id, entry), row)
+            revision = int.from_bytes(row[:8])
+    return revision
+
+
+def remove_all(space: UserSpace, owner: effects.Owner) -> None:
+    """Deletes the previews and markers of a user or a shard."""
+    prefix = _shard_prefix(owner) if isinstance(owner, int) else _prefix(owner)
+    for row in list(space.state.scan(prefix, prefix_end(prefix))):
+        space.delete(*row)
+
+
+def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
+    """Returns a user's previews and their revisions of arrival, in that order."""
+    if state.get(shards.TABLE) is None:
+        return []
+    rows = sorted(row for _, row in state.scan(_prefix(user_id), _prefix(user_id) + _MARKERS))
+    return [(int.from_bytes(row[:8]), Effect.FromString(row[8:])) for row in rows]
+
+
+def including(state: StateReader, user_id: str) -> StateReader:
+    """Returns the state as it will be once a user's previews are applied."""
+    found = of_user(state, user_id)
+    if not found:
+        return state
+    copy = _Overlay(state)
+    for revision, effect in found:
+        space = UserSpace(KvSpace(copy, revision), effect.clock_ms, Touched(), features.LATEST)
+        space.shards = state.get(shards.TABLE)
+        for _ in effects.receive(space, effect, revision):
+            pass
+    return copy
+
+
+class _Overlay:
+    """A `StateTransaction` that keeps its writes in memory."""
+
+    def __init__(self, state: StateReader) -> None:
+        self._state = state
+        self._written: SortedDict[bytes, bytes | None] = SortedDict()
+
+    def get(self, key: bytes) -> bytes | None:
+        row: bytes | None = self._written[key] if key in self._written else self._state.get(key)
+        return row
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        written = self._written
+        above = ((key, written[key]) for key in written.irange(start, end, (True, False), reverse))
+        rows = merge(above, self._state.scan(start, end, reverse=reverse), key=itemgetter(0), reverse=reverse)
+        for key, versions in groupby(rows, key=itemgetter(0)):
+            if (row := next(versions)[1]) is not None:
+                yield key, row
+
+    def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:  # noqa: ARG002
+        self._written[key] = value
+
+    def delete(self, key: bytes, previous: bytes) -> None:  # noqa: ARG002
+        self._written[key] = None

@@ -1,0 +1,136 @@
+"""Delivers the outbox entries that a client is waiting for, without waiting for the `courier`.
+
+The node that accepted the request reads them from the source's outbox and proposes them in the destination,
+which applies them or shows them as previews (`kvraft.machine.cells.inbox`). The courier still sends and
+confirms every entry, so a failure here only delays them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+
+from kvraft.api.errors import RequestError
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.cell_pb2 import CellCommand
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import features
+from kvraft.machine.cells import inbox
+from kvraft.machine.results import Failed
+from kvraft.machine.users.commands import declaration_of
+from kvraft.machine.users.core import outbox
+from kvraft.node.cells.courier import BYTES_MAX, CHANNEL_ENTRIES_MAX, ENTRIES_MAX
+from kvraft.node.cells.host import RoutingHost, apply_all
+from kvraft.node.cells.parts import Part
+from kvraft.node.cells.remote_rows import RemoteRows
+from kvraft.node.cells.retry import Retries
+from kvraft.node.refusals import request_error
+from kvraft.storage.interfaces import StateReader
+
+Backlog = dict[tuple[int, int], int]
+"""By source and destination shard: the last entry of a channel that holds some."""
+
+_UNCHECKED_MAX = 4
+"""So few entries are sent without first asking another cell which of them it has."""
+
+
+def backlog(state: StateReader, source: int, owners: Iterable[str | int]) -> Backlog:
+    """Returns what waits in the channels from a shard to these owners or shards."""
+    destinations = (each if isinstance(each, int) else shard_of(each) for each in owners)
+    channels = {(source, each): outbox.find(state, source, each) for each in destinations}
+    return {ends: channel.last for ends, channel in channels.items() if channel.last > channel.confirmed}
+
+
+def may_await(host: RoutingHost, command: Command) -> bool:
+    """Returns whether the caller of a command may have to wait for its effects."""
+    return host.feature_level >= features.URGENT_DELIVERY and bool(
+        declaration_of(command.user_data)[0].awaits
+    )
+
+
+async def deliver_effects(
+    host: RoutingHost, parts: list[Part], on_delivered: Callable[[list[Part]], None]
+) -> None:
+    """Delivers the effects that applied commands await, with one call to each cell. Passes each command to
+    `on_delivered` once, also if a cell stays unavailable: the command has succeeded."""
+
+    def read(state: StateReader) -> dict[Part, Backlog]:
+        return {part: backlog(state, part.shard, _awaited(state, part.command)) for part in parts}
+
+    async def to_cell(cell_id: int, waiting: Backlog) -> None:
+        await deliver(host, waiting, retries)
+        for left in cells.values():
+            left.discard(cell_id)
+        pass_on()
+
+    def pass_on() -> None:
+        done = [part for part, left in cells.items() if not left]
+        for part in done:
+            del cells[part]
+        on_delivered(done)
+
+    retries, owners, by_cell = Retries(host), host.shard_map().owners, dict[int, Backlog]()
+    cells = {part: set[int]() for part in parts}
+    with suppress(RequestError):
+        for part, waiting in (await retries.run(lambda: RemoteRows(host, is_fresh=True).run(read))).items():
+            for ends, last in waiting.items():
+                by_cell.setdefault(owners[ends[1]], {})[ends] = last
+                cells[part].add(owners[ends[1]])
+    pass_on()
+    await asyncio.gather(*(to_cell(*each) for each in by_cell.items()))
+
+
+def _awaited(state: StateReader, command: Command) -> Iterable[str | int]:
+    declared, request = declaration_of(command.user_data)
+    return () if declared.awaits is None else declared.awaits(state, request)
+
+
+async def exchange(host: RoutingHost, user_id: str, peer_id: str) -> None:
+    """Delivers what waits from a user of this cell to another user, and then the reverse. Raises
+    RequestError."""
+    for source_id, owner_id in ((user_id, peer_id), (peer_id, user_id)):
+        read = partial(backlog, source=shard_of(source_id), owners=[owner_id])
+        await _attempt(host, await RemoteRows(host, is_fresh=True).run(read))
+
+
+async def deliver(host: RoutingHost, waiting: Backlog, retries: Retries) -> None:
+    """Returns when the destinations have these entries, or have stayed unavailable."""
+    if host.feature_level >= features.URGENT_DELIVERY:
+        with suppress(RequestError):
+            await retries.run(partial(_attempt, host, dict(waiting)))
+
+
+async def _attempt(host: RoutingHost, waiting: Backlog) -> None:
+    """Makes one attempt, and removes from `waiting` what has arrived. Raises RequestError."""
+    while waiting:
+        owners = host.shard_map().owners
+        cell_id = owners[next(iter(waiting))[1]]
+        wanted = {ends: last for ends, last in waiting.items() if owners[ends[1]] == cell_id}
+        commands = await RemoteRows(host, is_fresh=True).run(partial(_batch, host, wanted))
+        answers = await apply_all(host, cell_id, commands) if commands else ()
+        for command, answer in zip(commands, answers, strict=True):
+            if isinstance(answer.result, Failed):
+                raise request_error(answer.result)
+            ends = command.deliver.source, command.deliver.destination
+            if command.deliver.seq == waiting[ends]:
+                del waiting[ends]
+        for ends in () if commands else wanted:
+            del waiting[ends]
+
+
+def _batch(host: RoutingHost, wanted: Mapping[tuple[int, int], int], state: StateReader) -> list[CellCommand]:
+    commands, size_bytes = list[CellCommand](), 0
+    for (source, destination), last in wanted.items():
+        after = outbox.find(state, source, destination).confirmed
+        if last - after > _UNCHECKED_MAX or host.serves_shard(destination):
+            after = max(after, inbox.position(state, source, destination).received)
+        count = max(0, min(last - after, CHANNEL_ENTRIES_MAX))
+        for entry in outbox.entries(state, source, destination, count, after):
+            entry.is_urgent = True
+            commands.append(CellCommand(deliver=entry))
+            size_bytes += entry.ByteSize()
+            if len(commands) == ENTRIES_MAX or size_bytes >= BYTES_MAX:
+                return commands
+    return commands

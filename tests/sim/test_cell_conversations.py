@@ -1,0 +1,268 @@
+"""What users see of their conversations on several cells, where the differential test leaves it to chance."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from kvraft.internal.v1.command_pb2 import Command, CommandBatch
+from kvraft.machine import features
+from kvraft.machine.machine import Machine
+from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.users.core import outbox, previews
+from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.media import media_rows, media_shares
+from kvraft.machine.users.queues import queues
+from kvraft.node.cells import holds
+from kvraft.v1 import contact_pb2, group_pb2, history_pb2, media_pb2, message_pb2
+from tests.sim.cells import at_rest
+from tests.sim.cells.cluster import apply_entry
+from tests.sim.cells.site import Site, batch, on_three_cells, send, succeeded
+from tests.sim.differential.cluster import Client
+
+ANN, BOB, CY = Site.user(0), Site.user(1), Site.user(2)
+FORWARD = history_pb2.HISTORY_DIRECTION_FORWARD
+
+
+class Chat:
+    """Users of the three cells."""
+
+    def __init__(self, site: Site) -> None:
+        self.site, self.client = site, Client(site.world)
+
+    def request(
+        self, sender: str, to: str, name: str, uri: str = "", **options
+    ) -> message_pb2.SendMessageRequest:
+        destination = {"group_id" if to == "team" else "user_id": to}
+        message = {"message_id": name, "sender_id": sender, "content_type": 1, **destination}
+        return message_pb2.SendMessageRequest(
+            message=message | ({"media": {"uri": uri}} if uri else {}),
+            view=message_pb2.SEND_VIEW_SERVICE,
+            **{"keep_history": True} | options,
+        )
+
+    async def send(self, *arguments: str, **options) -> message_pb2.SendMessageResponse:
+        response = await self.client.write(self.request(*arguments, **options))
+        assert not isinstance(response, str), response
+        return response
+
+    async def delete(self, sender: str, to: str, name: str) -> None:
+        request = message_pb2.DeleteMessageRequest(message_id=name, sender_id=sender, user_id=to)
+        assert (await self.client.write(request)).deleted
+
+    async def entries(self, user: str, peer: str, **options) -> list[history_pb2.HistoryEntry]:
+        request = history_pb2.ListHistoryRequest(
+            user_id=user, peer_id=peer, direction=FORWARD, page_size=1_000, **options
+        )
+        return list((await self.client.read(request)).entries)
+
+    async def history(self, user: str, peer: str) -> list[str]:
+        return [each.message.message_id for each in await self.entries(user, peer)]
+
+    async def unread(self, user: str) -> list[int]:
+        listed = await self.client.read(history_pb2.ListConversationsRequest(user_id=user))
+        return [each.unread_count for each in listed.conversations]
+
+    async def upload(self, user: str) -> str:
+        file = {"user_id": user, "media_id": "photo", "object_name": bytes(16), "timeout_ms": 600_000}
+        await self.site.apply(0, reserve_media=file | {"size_bytes": 2, "sha256": bytes(32)})
+        await self.site.apply(0, update_upload=file | {"step": media_pb2.UpdateUploadCommand.STEP_COMMIT})
+        return f"kvraft://media/{user}/photo"
+
+    async def can_read(self, owner: str, viewer: str) -> bool:
+        request = media_pb2.GetMediaRequest(user_id=owner, media_id="photo", viewer_id=viewer)
+        return await self.client.read(request) != "MEDIA_NOT_FOUND"
+
+    async def create_team(self) -> None:
+        await self.site.move("team", 0)
+        request = group_pb2.CreateGroupRequest(group={"group_id": "team"}, owner_id=ANN, member_ids=[BOB, CY])
+        await self.client.write(request)
+
+    async def hold(self) -> None:
+        await holds.hold(self.site.node(0).cells, 1, 60_000)
+
+    async def settle(self) -> None:
+        """Ends the hold, waits for the outboxes, and checks the invariants."""
+        cells = self.site.node(0).cells
+        await holds.release(cells, cells.shard_map(), 1)
+        while any(next(outbox.waiting(cell.state), None) for cell in self.site.world.cells):  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+        for cell in self.site.world.cells:
+            at_rest.check_state(cell)
+
+
+def chatting(story):
+    def test() -> None:
+        on_three_cells(lambda site: story(Chat(site)))
+
+    return test
+
+
+@chatting
+async def test_paging_forward_misses_nothing_while_messages_cross(chat: Chat) -> None:
+    async def write(sender: str, to: str) -> None:
+        for number in range(40):
+            await chat.send(sender, to, f"{sender} {number}")
+
+    async def follow(user: str, peer: str) -> list[str]:
+        seen, cursor = [], 0
+        while True:
+            is_last = all(each.done() for each in writers)
+            for entry in await chat.entries(user, peer, from_revision=cursor):
+                seen.append(entry.message.message_id)
+                cursor = entry.revision
+            if is_last:
+                return seen
+
+    writers = [asyncio.create_task(write(*each)) for each in ((ANN, BOB), (BOB, ANN))]
+    of_ann, of_bob = await asyncio.gather(follow(ANN, BOB), follow(BOB, ANN))
+    await chat.settle()
+    assert len(of_ann) == 80
+    assert of_ann == of_bob == await chat.history(ANN, BOB)
+
+
+@chatting
+async def test_catching_up_takes_work_in_proportion_to_the_backlog(chat: Chat) -> None:
+    async def catch_up(count: int) -> int:
+        await chat.hold()
+        for sender, to in ((ANN, BOB), (BOB, ANN)):
+            sends = [send(to, f"{count} {each}", sender, keep_history=True) for each in range(count)]
+            assert all(map(succeeded, (await chat.site.write(0, batch(*sends))).result.answers))
+        before = chat.site.node(0).machine._work
+        await chat.settle()
+        return chat.site.node(0).machine._work - before
+
+    assert await catch_up(200) < 5 * await catch_up(50)
+    assert (await chat.unread(ANN), await chat.unread(BOB)) == ([50], [0])
+
+
+@chatting
+async def test_retention_and_deletion_count_entries_that_arrived_late(chat: Chat) -> None:
+    await chat.site.apply(
+        0, update_user_settings={"user_id": ANN, "settings": {"history_retention": {"max_messages": 4}}}
+    )
+    await chat.hold()
+    for sender, to, name in (
+        (ANN, BOB, "1"),
+        (ANN, BOB, "2"),
+        (ANN, BOB, "3"),
+        (BOB, ANN, "4"),
+        (BOB, ANN, "5"),
+    ):
+        await chat.send(sender, to, name)
+    await chat.delete(ANN, BOB, "3")
+    for _ in ("during the hold", "afterwards"):
+        entries = await chat.entries(ANN, BOB)
+        assert [(each.message.message_id, each.deleted) for each in entries] == [
+            ("2", False),
+            ("3", True),
+            ("4", False),
+            ("5", False),
+        ]
+        assert await chat.unread(ANN) == [2]
+        await chat.settle()
+    for name in "678":
+        await chat.send(BOB, ANN, name)
+    assert (await chat.history(ANN, BOB), await chat.unread(ANN)) == (list("5678"), [4])
+    await chat.settle()
+
+
+@chatting
+async def test_a_restore_keeps_no_preview_and_repeats_no_early_copy(chat: Chat) -> None:
+    await chat.site.apply(0, register_device={"user_id": ANN, "device_id": "web"})
+    await chat.hold()
+    await chat.send(ANN, BOB, "1", copy_to_sender=True)
+    assert await chat.history(ANN, BOB) == ["1"]
+    state = chat.site.node(0).state.view()
+    (channel,) = outbox.waiting(chat.site.node(1).state)
+    entries = list(outbox.entries(chat.site.node(1).state, *channel, 10))
+
+    def restored_with(pending: list) -> tuple[list[str], list[str]]:
+        restored = state.view()
+        begin_anew(restored, 1 << 40, chat.site.node(0).time_ms() + 100_000)
+        machine = Machine(restored)
+        for entry in pending:
+            command = Command(cell={"deliver": entry}).SerializeToString()
+            data = CommandBatch(
+                version=1, time_ms=machine.clock_ms + 100_000, groups=[{"commands": [command]}]
+            )
+            assert succeeded(apply_entry(machine, data.SerializeToString(), 1, features.LATEST))
+        found = conversations.find(previews.including(restored, ANN), history_rows.direct(ANN, BOB))
+        history = [conversations.shown(each).message.message_id for each in found.entries()] if found else []
+        return history, [each.message.message_id for each in queues.live_after(restored, ANN, "web", 0, 0)]
+
+    assert restored_with(entries) == (["1"], ["1"])
+    assert restored_with([])[0] == []  # the recipient's backup was taken before the send
+
+
+@chatting
+async def test_a_file_survives_a_forward_that_races_the_deletion_of_its_last_message(chat: Chat) -> None:
+    uri = await chat.upload(ANN)
+    await chat.send(ANN, BOB, "first", uri)
+    forward = chat.request(BOB, CY, "forward", uri)
+    state = chat.site.node(0).state
+    rows = [
+        {"key": key, "value": row}
+        for key, row in media_rows.prefixed(state, media_rows.file_key(ANN, "photo"))
+    ]
+    reader = media_rows.reader_key(BOB)
+    rows.append({"key": reader, "value": chat.site.node(1).state.get(reader)})
+    await chat.delete(ANN, BOB, "first")
+    assert not await chat.can_read(ANN, ANN)
+    # The forward is applied with the rows that its node read before the deletion.
+    late = Command(user_data={"send_message": forward}, foreign_rows=rows, foreign_revision=1 << 20)
+    assert succeeded(chat.site.world.cells[2].commit(batch(late).SerializeToString()).result.answers[0])
+    await asyncio.sleep(2 * media_shares.WITHDRAWN_MS / 1_000)
+    assert await chat.can_read(ANN, CY)
+    await chat.settle()
+
+    await chat.delete(BOB, CY, "forward")
+    assert media_rows.usage(state, media_rows.usage_key(ANN)).files == 0
+    await asyncio.sleep(2 * media_shares.WITHDRAWN_MS / 1_000)
+    assert len(list(media_rows.garbage(state))) == 1
+    await chat.settle()
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_a_member_who_blocks_the_sender_cannot_read_the_file(is_reachable: bool) -> None:
+    async def story(chat: Chat) -> None:
+        await chat.create_team()
+        block = {"user_id": BOB, "blocked_id": ANN}
+        await chat.site.apply(1, block_user=block | {"scope": contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS})
+        uri = await chat.upload(ANN)
+        chat.site.hang(1, 0 if is_reachable else 5)
+        await chat.site.apply(0, send_message=chat.request(ANN, "team", "1", uri))
+        await chat.settle()
+        if is_reachable:
+            await chat.site.apply(1, unblock_user=block)
+        assert [await chat.can_read(ANN, each) for each in (BOB, CY)] == [False, True]
+
+    on_three_cells(lambda site: story(Chat(site)))
+
+
+def test_a_group_message_that_skips_a_full_queue_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(chat: Chat) -> None:
+        await chat.create_team()
+        for user in (ANN, BOB):
+            await chat.send(CY, user, "filler", keep_history=False)
+        for is_duplicate in (False, True):
+            sent = await chat.send(CY, "team", "1")
+            assert (sent.duplicate, sent.queued_devices, sent.pending_members) == (is_duplicate, 0, 2)
+        await chat.settle()
+        rows = [queues.find(chat.site.node(cell).state, Site.user(cell), "phone") for cell in range(3)]
+        assert [(each.live, each.dropped) for each in rows] == [(1, 1), (1, 1), (1, 0)]
+
+    monkeypatch.setattr(queues, "MESSAGES_MAX", 1)
+    on_three_cells(lambda site: story(Chat(site)))
+
+
+@chatting
+async def test_a_write_succeeds_when_its_authors_cell_fails_after_the_commit(chat: Chat) -> None:
+    await chat.create_team()
+    chat.site.hang(1, 20)
+    await chat.site.apply(0, send_message=chat.request(BOB, "team", "1"))
+    assert chat.site.queue(ANN) == ["1"]
+    await chat.settle()
+    request = history_pb2.ListHistoryRequest(user_id=BOB, group_id="team")
+    assert [each.message.message_id for each in (await chat.client.read(request)).entries] == ["1"]
