@@ -188,5 +188,6 @@ async def until(condition: Callable[[], bool]) -> None:
 )
 def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
-    failure = next(filter(None, (run(seed).failure for seed in MUTANT_SEEDS)), None)
-    assert isinstance(failure, AssertionError), failure  # a Violation, or an assertion of the machine
+    failures = (run(seed).failure for seed in MUTANT_SEEDS)
+    # A Violation, or an assertion of the machine. In some runs a corrupted state crashes the machine first.
+    assert any(isinstance(failure, AssertionError) for failure in failures)
