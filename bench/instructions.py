@@ -32,6 +32,7 @@ from kvraft.local.ports import free_ports
 from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
 
 USERS = [f"user{number}" for number in range(128)]
+GROUP, MEMBERS = "team", 16
 PATIENCE_S = 120.0
 IDLE_S = 3.0
 """The idle rate is subtracted, because Callgrind slows down requests but not timers."""
@@ -53,6 +54,17 @@ def _workloads(channel: grpc.aio.Channel) -> dict[str, Workload]:
         message.message.message_id = f"single{next(numbers)}"
         await messages.SendMessage(message)
 
+    async def chat(count: int, group_id: str = "") -> None:
+        """Sends as a messenger does, with history and, to a user, with a copy."""
+        batch = message_pb2.BatchSendMessagesRequest()
+        for _ in range(count):
+            request = batch.requests.add(keep_history=True, copy_to_sender=not group_id)
+            message = request.message
+            message.message_id, message.sender_id = f"chat{next(numbers)}", USERS[0]
+            message.content_type, message.payload = message_pb2.CONTENT_TYPE_TEXT, payload
+            setattr(message, "group_id" if group_id else "user_id", group_id or next(users))
+        await messages.BatchSendMessages(batch)
+
     async def consume() -> None:
         user_id = next(users)
         pulled = await messages.PullMessages(
@@ -69,6 +81,8 @@ def _workloads(channel: grpc.aio.Channel) -> dict[str, Workload]:
         "send": (send, 512, 1),
         f"send, in batches of {BATCH}": (Sender(channel, USERS).send, 64, BATCH),
         "pull and acknowledge, 8 at once": (consume, 256, 8),
+        f"with history, in batches of {BATCH}": (lambda: chat(BATCH), 32, BATCH),
+        f"to a group of {MEMBERS}, in batches of 8": (lambda: chat(8, GROUP), 32, 8),
     }
 
 
@@ -93,6 +107,7 @@ async def _count(address: str, pid: int, directory: Path) -> dict[str, float]:
 
     async with Client(address, timeout_s=PATIENCE_S) as client:
         await register(client, USERS)
+        await client.groups.create(GROUP, owner_id=USERS[0], member_ids=USERS[1:MEMBERS])
     counts = {}
     async with grpc.aio.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)]) as channel:
         await control("--instr=on")

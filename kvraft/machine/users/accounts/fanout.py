@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Iterator, Sequence
 
 from kvraft.internal.v1 import cell_pb2
+from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import effects, keys
@@ -17,14 +18,16 @@ from kvraft.machine.users.core.rows import Device, devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history
 from kvraft.machine.users.history.history_rows import Thread
-from kvraft.machine.users.queues import open_queue, queues
+from kvraft.machine.users.queues import bodies, open_queue, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.machine.work import QUEUE_WORK
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT, Message
 
 BATCH_SIZE = 32
 """Users or queues that are handled between two chances to pause."""
+_INLINE_BYTES_MAX = 256
 
 Order = cell_pb2.Effect.Enqueue
 """The body of an `enqueue` effect."""
@@ -94,11 +97,19 @@ def enqueue(
     entry = open_queue.new_entry(
         space, message, len(accepting) if is_shared else 1, times, order.collapse_key
     )
+    if effect.is_delayed and message.group_id and len(entry.message) > _INLINE_BYTES_MAX:
+        _share_with_cell(space, entry)
     entry.size_bytes, entry.revision, entry.accept_ms = size_of(message), effect.revision, effect.clock_ms
     entry.request_receipt = message.request_receipt and bool(message.group_id)
     for first in range(0, len(accepting), BATCH_SIZE):
         open_queue.enqueue(entry, accepting[first : first + BATCH_SIZE], order.due_ms)
         yield BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
+
+
+def _share_with_cell(space: UserSpace, entry: EntryRow) -> None:
+    """The message arrives once for each shard, so even a single queue shares it with those of the others."""
+    if space.level >= features.MOVED_BODIES:
+        entry.body_id, entry.message = bodies.add(space, "", entry.message, 1), b""
 
 
 def _is_sender_copy(posted: cell_pb2.Effect) -> bool:

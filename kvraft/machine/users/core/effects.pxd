@@ -20,4 +20,5 @@ cdef class Route:
 
     cpdef send(self, Effect effect)
 
+@cython.locals(route=Route)
 cpdef send(UserSpace space, source_id, owners, Effect effect)

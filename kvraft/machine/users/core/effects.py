@@ -133,7 +133,9 @@ class Route:
 
 def send(space: UserSpace, source_id: str, owners: Sequence[Owner], effect: Effect) -> None:
     """Applies an effect of the owner `source_id` to other owners, now or through the outbox."""
-    for _ in Route(space, source_id, owners, not _KINDS[effect.kind].always_posted).send(effect):
+    route = Route(space, source_id, owners, not _KINDS[effect.kind].always_posted)
+    steps = route.send(effect)
+    for _ in steps:
         pass
 
 
