@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from tests.sim.cells.mutants import Mutant
 from tests.sim.differential.__main__ import main
 from tests.sim.differential.checker import Kind
+from tests.sim.differential.mutants import MUTANTS
 from tests.sim.differential.simulation import run
 
 FAULTS_OF_LEVEL_2 = {
@@ -31,6 +33,13 @@ def test_the_faults_of_feature_level_2_are_found(seed: int, kinds: set[Kind]) ->
     assert kinds <= result.kinds, result.describe()
     assert Kind.CRASH not in result.kinds, result.describe()
     assert [each for each in result.findings if each.cells == 1] == []
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.name)
+def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant.inject(monkeypatch)
+    assert any(run(seed).findings for seed in range(1, 201))
 
 
 def test_a_seed_repeats_exactly() -> None:

@@ -9,4 +9,5 @@ faults      placement, background traffic, stalled channels, holds, moves and el
 checker     compares what a user reads with the model
 player      runs a script on one cluster
 simulation  runs a seed on both clusters, and compares them
+mutants     known bugs that it must find
 """
