@@ -1,0 +1,44 @@
+"""Replies across cells keep their order for the library of 0.3.0, the first release with history."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cell_chat import Site, positions, running
+from tests.cluster.cells import Cells
+from tests.compat.releases import Tree
+
+pytestmark = pytest.mark.nightly
+
+OLD, COUNT = "0.3.0", 50
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with running(Cells(tmp_path_factory.mktemp("cells"), auth=True)) as site:
+        site.run(site.cells.spread())
+        yield site
+
+
+@pytest.mark.parametrize("busy_cell", [0, 1])
+@pytest.mark.parametrize("is_held", [False, True], ids=["flowing", "held"])
+def test_a_reply_follows_its_question(
+    site: Site, releases: dict[str, Tree], is_held: bool, busy_cell: int
+) -> None:
+    home, ann, bob = site.cells[0], site.user(0), site.user(1)
+    files = home.tls.ca_file, home.tls.cert_file, home.tls.key_file
+    logins = [word for each in (ann, bob) for word in (each.id, home.user_token(each.id, device_id="phone"))]
+    program = Path(__file__).with_name("old_replies.py")
+    with site.hold(is_held), site.traffic(busy_cell):
+        seen = json.loads(releases[OLD].python(program, home.endpoints, *files, str(COUNT), *logins))
+
+    sent = [tuple(each) for each in seen["sent"]]
+    assert (seen["version"], len(sent)) == (OLD, 2 * COUNT)
+    for user, peer in ((ann, bob), (bob, ann)):
+        assert positions(user.history(peer)) == positions(user.queue("laptop")) == sent
+    assert [seen["delivered"], *seen["paged"]] == [seen["sent"]] * 3
+    assert seen["unread"] == [[[1], [0]]] * COUNT
