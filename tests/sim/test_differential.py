@@ -17,7 +17,7 @@ FAULTS_OF_LEVEL_2 = {
     8: {Kind.BLOCKER_READS_FILE, Kind.DIFFERENCE},
 }
 """By seed. After a change to the generator, `make sim-differential LEVEL=2` lists the seeds of each kind."""
-SEEDS = sorted({*range(1, 13), 46, *FAULTS_OF_LEVEL_2})
+SEEDS = sorted({*range(1, 13), 46, 215, *FAULTS_OF_LEVEL_2})
 
 
 def test_three_cells_behave_like_one() -> None:

@@ -10,14 +10,15 @@ cannot make a backup inconsistent, or becomes a preview (`users.core.previews`).
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from kvraft.api.shards import SHARDS
-from kvraft.internal.v1.cell_pb2 import OutboxEntry
+from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
 from kvraft.machine import features, shards, work
 from kvraft.machine.cells import residue, routing
 from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core import effects, previews
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -73,25 +74,26 @@ def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bo
     yield work.ENDLESS if effect.HasField("erased") else work.ahead_for_queues(queues)
     space.advance_to(effect.revision + 1)
     residue.note_if_overtaken(space, effect.clock_ms)
-    is_early = effects.may_be_early(effect)
-    is_done = is_early and (effect.revision, entry.seq) <= (at.early_revision, at.early_seq)
-    arrival_revision = space.revision
-    if is_applied:
-        if entry.seq <= at.received:
-            arrival_revision = previews.remove(space, entry) or arrival_revision
-        at = at._replace(applied=entry.seq)
-    elif not is_early:
-        previews.add(space, entry)
-    elif not is_done:
-        at = at._replace(early_revision=effect.revision, early_seq=entry.seq)
-    _store(space, entry.source, entry.destination, at._replace(received=max(at.received, entry.seq)))
-    if (is_applied or is_early) and not is_done:
-        yield from effects.receive(space, effect, arrival_revision)
+    new = at._replace(applied=entry.seq if is_applied else at.applied, received=max(at.received, entry.seq))
+    due: Iterable[tuple[int, Effect]] = [(space.revision, effect)] if is_applied else []
+    if previews.is_visible(effect):
+        if not is_applied:
+            previews.add(space, entry, fanout.without_blockers(space.state, effect))
+        elif entry.seq <= at.received:  # what users have seen stands, whomever they have blocked since
+            due = previews.take(space, entry)
+    elif effects.may_be_early(effect):
+        is_done = (effect.revision, entry.seq) <= (at.early_revision, at.early_seq)
+        due = [] if is_done else [(space.revision, effect)]
+        if not is_done and not is_applied:
+            new = new._replace(early_revision=effect.revision, early_seq=entry.seq)
+    _store(space, entry.source, entry.destination, new)
+    for arrival_revision, each in due:
+        yield from effects.receive(space, each, arrival_revision)
 
 
 def after_restore(space: UserSpace) -> None:
     """Forgets the received entries, which the backup of their source may lack."""
-    for shard in range(SHARDS if space.shards else 0):
+    for shard in range(SHARDS):
         previews.remove_all(space, shard)
         for row_key, row in list(space.state.scan(_key(0, shard), _key(SHARDS, shard))):
             if len(row) == _POSITION.size:

@@ -24,11 +24,11 @@ MUTANTS = (
     _mutant("reads omit previews", _edit(previews.including, "if not found:", "if True:")),
     _mutant(
         "a preview outlives its entry",
-        _edit(previews.remove, "space.delete(_key(user_id, entry), row)", "pass"),
+        _edit(previews.take, "space.delete(_key(user_id, entry), row)", "pass"),
     ),
     _mutant(
         "an early effect is applied again",
-        _edit(inbox._steps, "is_done = is_early and", "is_done = False and"),
+        _edit(inbox._steps, "is_done = (", "is_done = False and ("),
     ),
     _mutant(
         "incarnations are not compared", _edit(incarnations.is_addressed, "if not incarnation:", "if True:")

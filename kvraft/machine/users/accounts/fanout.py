@@ -75,11 +75,21 @@ def open_queues(
     accepting: list[OpenQueue] = []
     full: list[OpenQueue] = []
     for first in range(0, len(devices), BATCH_SIZE):
-        for user_id, device_id in devices[first : first + BATCH_SIZE]:
-            queue = OpenQueue(space, user_id, device_id)
-            (accepting if queue.has_room(size_bytes) else full).append(queue)
+        _open(space, devices[first : first + BATCH_SIZE], size_bytes, accepting, full)
         yield BATCH_SIZE
     return accepting, full
+
+
+def _open(
+    space: UserSpace,
+    devices: Sequence[Device],
+    size_bytes: int,
+    accepting: list[OpenQueue],
+    full: list[OpenQueue],
+) -> None:
+    for user_id, device_id in devices:
+        queue = OpenQueue(space, user_id, device_id)
+        (accepting if queue.has_room(size_bytes) else full).append(queue)
 
 
 def enqueue(
@@ -89,27 +99,36 @@ def enqueue(
     for queue in full:
         queue.drop()
         yield 0
-    if not accepting:
-        return
+    if accepting:
+        entry, due_ms = _new_entry(space, effect, len(accepting)), effect.body.due_ms
+        for first in range(0, len(accepting), BATCH_SIZE):
+            open_queue.enqueue(entry, accepting[first : first + BATCH_SIZE], due_ms)
+            yield BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
+
+
+def _new_entry(space: UserSpace, effect: Effect, queue_count: int) -> EntryRow:
     message, order = effect.message, effect.body
     is_shared = message.group_id or (message.content_type == CONTENT_TYPE_RECEIPT and not effect.is_delayed)
     times = order.due_ms, order.expire_ms
-    entry = open_queue.new_entry(
-        space, message, len(accepting) if is_shared else 1, times, order.collapse_key
-    )
-    if effect.is_delayed and message.group_id and len(entry.message) > _INLINE_BYTES_MAX:
-        _share_with_cell(space, entry)
+    entry = open_queue.new_entry(space, message, queue_count if is_shared else 1, times, order.collapse_key)
     entry.size_bytes, entry.revision, entry.accept_ms = size_of(message), effect.revision, effect.clock_ms
     entry.request_receipt = message.request_receipt and bool(message.group_id)
-    for first in range(0, len(accepting), BATCH_SIZE):
-        open_queue.enqueue(entry, accepting[first : first + BATCH_SIZE], order.due_ms)
-        yield BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
-
-
-def _share_with_cell(space: UserSpace, entry: EntryRow) -> None:
-    """The message arrives once for each shard, so even a single queue shares it with those of the others."""
-    if space.level >= features.MOVED_BODIES:
+    is_repeated = effect.is_delayed and message.group_id and len(entry.message) > _INLINE_BYTES_MAX
+    if is_repeated and space.level >= features.MOVED_BODIES:
+        # The message arrives once for each shard, so even a single queue shares it with those of the others.
         entry.body_id, entry.message = bodies.add(space, "", entry.message, 1), b""
+    return entry
+
+
+def without_blockers(state: StateReader, posted: cell_pb2.Effect) -> cell_pb2.Effect:
+    """Returns an effect whose recipients no longer depend on later blocks."""
+    if not posted.enqueue.honors_blocks:
+        return posted
+    message, decided = Message.FromString(posted.message), cell_pb2.Effect()
+    decided.CopyFrom(posted)
+    decided.owner_ids[:] = [each for each in posted.owner_ids if not blocks.rejects(state, each, message)]
+    decided.enqueue.honors_blocks = False
+    return decided
 
 
 def _is_sender_copy(posted: cell_pb2.Effect) -> bool:
@@ -119,9 +138,13 @@ def _is_sender_copy(posted: cell_pb2.Effect) -> bool:
 
 @effects.handler("enqueue", for_users=True, early=_is_sender_copy)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
-    """`effect.prepared` may hold the result of `_address`."""
+    """`effect.prepared` may hold the users who receive the message, and the result of `open_queues`."""
     message, order = effect.message, effect.body
-    readers, accepting, full = effect.prepared or (yield from _address(space, user_ids, effect))
+    if effect.prepared is None:
+        readers, devices = _address(space, user_ids, effect)
+        accepting, full = yield from open_queues(space, devices, size_of(message))
+    else:
+        readers, accepting, full = effect.prepared
     yield from enqueue(space, effect, accepting, full)
     if order.log_number:
         log = Thread(order.log_number, effect.revision, trimmed_revision=order.log_floor_revision)
@@ -133,10 +156,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
             yield 0
 
 
-def _address(
-    space: UserSpace, user_ids: Sequence[str], effect: Effect
-) -> Generator[int, None, tuple[list[str], list[OpenQueue], list[OpenQueue]]]:
-    """Returns the users who receive a message, and their queues as `open_queues` does."""
+def _address(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> tuple[list[str], list[Device]]:
+    """Returns the users and the devices that receive a message."""
     message, order = effect.message, effect.body
     is_event, only_id = message.content_type == CONTENT_TYPE_EVENT, order.device_id
     readers: list[str] = []
@@ -150,5 +171,4 @@ def _address(
             devices += [(user_id, each) for each in device_ids if only_id in ("", each)]
     if is_event and not effect.is_delayed:
         space.looked_at += len(devices)
-    accepting, full = yield from open_queues(space, devices, size_of(message))
-    return readers, accepting, full
+    return readers, devices

@@ -27,7 +27,6 @@ from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.storage.interfaces import StateReader
 
 _VISIBLE = ("keep_for_sender", "change", "joined", "left")
-"""With group messages, the effects that change a user's history or list of groups."""
 _MARKERS = b"\xff"
 
 
@@ -48,32 +47,37 @@ def marker_key(user_id: str, name: bytes) -> bytes:
     return _prefix(user_id) + _MARKERS + name
 
 
-def add(space: UserSpace, entry: OutboxEntry) -> None:
-    """Stores a preview for each owner, if the entry changes what they read."""
-    effect = entry.effect
-    if effect.WhichOneof("effect") in _VISIBLE or effect.enqueue.log_number:
-        own = Effect()
-        own.CopyFrom(effect)
-        for at, user_id in enumerate(effect.owner_ids):
-            own.owner_ids[:], own.incarnations[:] = [user_id], effect.incarnations[at : at + 1]
-            row = space.revision.to_bytes(8) + own.SerializeToString(deterministic=True)
-            space.put(_key(user_id, entry), row, None)
+def is_visible(effect: Effect) -> bool:
+    """Returns whether an effect changes its owners' history or list of groups."""
+    return effect.WhichOneof("effect") in _VISIBLE or effect.enqueue.log_number > 0
 
 
-def remove(space: UserSpace, entry: OutboxEntry) -> int:
-    """Deletes the previews of an entry. Returns the revision at which they arrived, or 0."""
-    revision = 0
+def add(space: UserSpace, entry: OutboxEntry, effect: Effect) -> None:
+    """Stores a preview of an entry for each owner of `effect`."""
+    own = Effect()
+    own.CopyFrom(effect)
+    for at, user_id in enumerate(effect.owner_ids):
+        own.owner_ids[:], own.incarnations[:] = [user_id], effect.incarnations[at : at + 1]
+        row = space.revision.to_bytes(8) + own.SerializeToString(deterministic=True)
+        space.put(_key(user_id, entry), row, None)
+
+
+def take(space: UserSpace, entry: OutboxEntry) -> Iterator[tuple[int, Effect]]:
+    """Deletes the previews of an entry, and yields them with their revisions of arrival."""
     for user_id in entry.effect.owner_ids:
         if (row := space.get(_key(user_id, entry))) is not None:
             space.delete(_key(user_id, entry), row)
-            revision = int.from_bytes(row[:8])
-    return revision
+            yield _decode(row)
+
+
+def _decode(row: bytes) -> tuple[int, Effect]:
+    return int.from_bytes(row[:8]), Effect.FromString(row[8:])
 
 
 def remove_all(space: UserSpace, owner: effects.Owner) -> None:
     """Deletes the previews and markers of a user or a shard."""
     prefix = _shard_prefix(owner) if isinstance(owner, int) else _prefix(owner)
-    for row in list(space.state.scan(prefix, prefix_end(prefix))):
+    for row in list(space.state.scan(prefix, prefix_end(prefix))) if space.shards else ():
         space.delete(*row)
 
 
@@ -82,7 +86,7 @@ def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
     if state.get(shards.TABLE) is None:
         return []
     rows = sorted(row for _, row in state.scan(_prefix(user_id), _prefix(user_id) + _MARKERS))
-    return [(int.from_bytes(row[:8]), Effect.FromString(row[8:])) for row in rows]
+    return list(map(_decode, rows))
 
 
 def including(state: StateReader, user_id: str) -> StateReader:

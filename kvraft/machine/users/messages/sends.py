@@ -41,6 +41,7 @@ FULL_RESULTS_MAX = 100
 
 _QUEUED, _SCHEDULED = message_pb2.SEND_OUTCOME_QUEUED, message_pb2.SEND_OUTCOME_SCHEDULED
 _BLOCKED, _NO_RECIPIENTS = message_pb2.SEND_OUTCOME_BLOCKED, message_pb2.SEND_OUTCOME_NO_RECIPIENTS
+_PLAIN_COPY = Order()
 
 _Times = tuple[int, int]
 """When a message is queued (0: now) and when it expires (0: after the default time), by replicated time."""
@@ -236,7 +237,7 @@ def _prepare_for_sender(space: UserSpace, message: Outgoing) -> Failed | None:
 
 def _knows_sender(space: UserSpace, message: Outgoing) -> bool:
     """A node reads nothing for a sender in its own cell, who may have moved away since."""
-    return space.has_foreign_rows or placement.serves(space, message.sender_id)
+    return space.shards is None or space.has_foreign_rows or placement.serves(space, message.sender_id)
 
 
 def _copy_to_sender(
@@ -251,7 +252,9 @@ def _copy_to_sender(
     own_key = collapse_key and collapse_keys.internal("copy", message.user_id, collapse_key)
     for owner_id, device_id in payloads or [(message.sender_id, "")]:
         if owner_id == message.sender_id:
-            order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=own_key, device_id=device_id)
+            order = _PLAIN_COPY
+            if times[0] or times[1] or own_key or device_id:
+                order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=own_key, device_id=device_id)
             effect = Effect(space, "enqueue", order, _for_device(message, payloads, owner_id, device_id))
             effect.knows_owners = _knows_sender(space, message)
             effects.send(space, message.user_id, (owner_id,), effect)
