@@ -266,3 +266,22 @@ async def test_a_write_succeeds_when_its_authors_cell_fails_after_the_commit(cha
     await chat.settle()
     request = history_pb2.ListHistoryRequest(user_id=BOB, group_id="team")
     assert [each.message.message_id for each in (await chat.client.read(request)).entries] == ["1"]
+
+
+@chatting
+async def test_raising_retention_during_a_backup_brings_no_message_back(chat: Chat) -> None:
+    async def retain(count: int) -> None:
+        settings = {"history_retention": {"max_messages": count}}
+        await chat.site.apply(0, update_user_settings={"user_id": ANN, "settings": settings})
+        await asyncio.sleep(1)
+
+    await retain(2)
+    for name in "12":
+        await chat.send(ANN, BOB, name)
+    await chat.hold()
+    await chat.send(ANN, BOB, "3")
+    assert await chat.history(ANN, BOB) == ["2", "3"]
+    await retain(3)
+    assert await chat.history(ANN, BOB) == ["2", "3"]
+    await chat.settle()
+    assert await chat.history(ANN, BOB) == ["2", "3"]

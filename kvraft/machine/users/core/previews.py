@@ -89,14 +89,14 @@ def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
     return list(map(_decode, rows))
 
 
-def including(state: StateReader, user_id: str) -> StateReader:
-    """Returns the state as it will be once a user's previews are applied."""
+def including(state: StateReader, user_id: str, level: int = features.LATEST) -> StateReader:
+    """Returns the state as it will be once a user's previews are applied. A command passes its own `level`."""
     found = of_user(state, user_id)
     if not found:
         return state
     copy = _Overlay(state)
     for revision, effect in found:
-        space = UserSpace(KvSpace(copy, revision), effect.clock_ms, Touched(), features.LATEST)
+        space = UserSpace(KvSpace(copy, revision), effect.clock_ms, Touched(), level)
         space.shards = state.get(shards.TABLE)
         for _ in effects.receive(space, effect, revision):
             pass

@@ -84,14 +84,18 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
     return due_ms
 
 
-def recheck(space: UserSpace, place: Place, *, clear: bool = False) -> None:
-    """Makes the timer of a log fire at once, if the log exists. `clear` also hides all its entries."""
+def recheck(space: UserSpace, place: Place, *, clear: bool = False, seen: bytes | None = None) -> None:
+    """Makes the timer of a log fire at once, if the log exists. `clear` also hides all its entries.
+
+    `seen` is the log's row with its user's previews. Entries that those have displaced stay hidden."""
     previous = space.get(place.thread())
     if previous is None:
         return
     log = history_rows.decode_thread(previous)
     if clear:
         log.cleared_revision, log.floor_number = log.last_revision, log.last_number
+    elif seen and (displaced := history_rows.decode_thread(seen).trimmed_revision) > log.trimmed_revision:
+        log.cleared_revision = displaced
     timers.delete(space, log.due_ms, TIMER, place.thread())
     _store(space, place, log, space.clock_ms, previous)
 

@@ -72,7 +72,7 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     if group_id:
         before = max(before, view.after_revision if conversation else previewed[0][0] - 1)
     elif previewed:  # retention may drop older entries for them
-        conversation = conversations.find(previews.including(space.state, user_id), place)
+        conversation = conversations.find(previews.including(space.state, user_id, space.level), place)
     entries = conversation.entries(before, view.read_revision, reverse=True) if conversation else ()
     yield from _share(space, request, before, view.read_revision, entries)
     return response
