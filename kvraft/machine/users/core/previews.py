@@ -90,7 +90,7 @@ def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
 
 
 def including(state: StateReader, user_id: str, level: int = features.LATEST) -> StateReader:
-    """Returns the state as it will be once a user's previews are applied. A command passes its own `level`."""
+    """Returns the state as it will be once a user's previews are applied. Commands pass their `level`."""
     found = of_user(state, user_id)
     if not found:
         return state
