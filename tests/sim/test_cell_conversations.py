@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from kvraft.api.limits import PAYLOAD_BYTES_MAX
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import Machine
@@ -285,3 +286,36 @@ async def test_raising_retention_during_a_backup_brings_no_message_back(chat: Ch
     assert await chat.history(ANN, BOB) == ["2", "3"]
     await chat.settle()
     assert await chat.history(ANN, BOB) == ["2", "3"]
+
+
+@chatting
+async def test_large_edits_are_answered_during_a_backup(chat: Chat) -> None:
+    devices = [(user, device) for user in (ANN, BOB) for device in ("phone", *"12345")]
+    for user, device in devices:
+        await chat.site.apply(0, register_device={"user_id": user, "device_id": device})
+    await chat.send(ANN, BOB, "1")
+    await asyncio.sleep(1)
+    await chat.hold()
+    for version in range(4):
+        payloads = [
+            {"user_id": user, "device_id": device, "payload": bytes([version]) * PAYLOAD_BYTES_MAX}
+            for user, device in devices[1:]
+        ]
+        edit = {"message_id": "1", "sender_id": ANN, "user_id": BOB, "device_id": "phone"}
+        async with asyncio.timeout(2):
+            await chat.site.apply(
+                1, edit_message=edit | {"payload": b"%d" % version, "device_payloads": payloads}
+            )
+        assert [each.message.payload for each in await chat.entries(ANN, BOB)] == [b"%d" % version]
+    await chat.settle()
+
+
+def test_own_writes_are_read_if_their_delivery_exceeds_one_log_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(chat: Chat) -> None:
+        await chat.hold()
+        monkeypatch.setattr("kvraft.machine.machine.LIST_WORK_MAX", 1)
+        answer = await chat.site.write(0, batch(*(send(BOB, each, ANN, keep_history=True) for each in "123")))
+        assert all(map(succeeded, answer.result.answers))
+        assert await chat.history(ANN, BOB) == list("123")
+
+    on_three_cells(lambda site: story(Chat(site)))

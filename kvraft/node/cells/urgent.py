@@ -8,11 +8,12 @@ confirms every entry, so a failure here only delays them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 
 from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
@@ -104,26 +105,31 @@ async def deliver(host: RoutingHost, waiting: Backlog, retries: Retries) -> None
 
 async def _attempt(host: RoutingHost, waiting: Backlog) -> None:
     """Makes one attempt, and removes from `waiting` what has arrived. Raises RequestError."""
+    sent: Backlog = {}
     while waiting:
         owners = host.shard_map().owners
         cell_id = owners[next(iter(waiting))[1]]
         wanted = {ends: last for ends, last in waiting.items() if owners[ends[1]] == cell_id}
-        commands = await RemoteRows(host, is_fresh=True).run(partial(_batch, host, wanted))
+        commands = await RemoteRows(host, is_fresh=True).run(partial(_batch, host, wanted, sent))
         answers = await apply_all(host, cell_id, commands) if commands else ()
         for command, answer in zip(commands, answers, strict=True):
             if isinstance(answer.result, Failed):
+                if answer.result.reason is Reason.TOO_MUCH_WORK:
+                    break  # the rest goes into the next batch
                 raise request_error(answer.result)
             ends = command.deliver.source, command.deliver.destination
-            if command.deliver.seq == waiting[ends]:
+            sent[ends] = command.deliver.seq
+            if sent[ends] == waiting[ends]:
                 del waiting[ends]
         for ends in () if commands else wanted:
             del waiting[ends]
 
 
-def _batch(host: RoutingHost, wanted: Mapping[tuple[int, int], int], state: StateReader) -> list[CellCommand]:
+def _batch(host: RoutingHost, wanted: Backlog, sent: Backlog, state: StateReader) -> list[CellCommand]:
+    """Returns the next wanted entries after those that have been `sent`."""
     commands, size_bytes = list[CellCommand](), 0
     for (source, destination), last in wanted.items():
-        after = outbox.find(state, source, destination).confirmed
+        after = max(outbox.find(state, source, destination).confirmed, sent.get((source, destination), 0))
         if last - after > _UNCHECKED_MAX or host.serves_shard(destination):
             after = max(after, inbox.position(state, source, destination).received)
         count = max(0, min(last - after, CHANNEL_ENTRIES_MAX))
