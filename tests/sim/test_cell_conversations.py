@@ -6,7 +6,8 @@ import asyncio
 
 import pytest
 
-from kvraft.api.limits import PAYLOAD_BYTES_MAX
+from kvraft.api.limits import LIST_WORK_MAX, PAYLOAD_BYTES_MAX
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import Machine
@@ -319,3 +320,35 @@ def test_own_writes_are_read_if_their_delivery_exceeds_one_log_entry(monkeypatch
         assert await chat.history(ANN, BOB) == list("123")
 
     on_three_cells(lambda site: story(Chat(site)))
+
+
+@chatting
+async def test_a_previewed_message_of_a_blocked_sender_is_not_unread(chat: Chat) -> None:
+    await chat.create_team()
+    scope = contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
+    await chat.site.apply(1, block_user={"user_id": BOB, "blocked_id": CY, "scope": scope})
+    first = await chat.send(ANN, "team", "1")
+    await asyncio.sleep(1)
+    await chat.hold()
+    await chat.send(CY, "team", "2")
+    # It awaits the channel to this member, which also holds the message.
+    await chat.site.apply(0, add_group_members={"group_id": "team", "user_ids": [BOB]})
+    assert await chat.unread(BOB) == [1]
+    for through in (first.header.revision, 1 << 40):
+        read = await chat.client.write(
+            history_pb2.MarkReadRequest(user_id=BOB, group_id="team", through_revision=through)
+        )
+        assert (read.read_revision, read.unread_count) == (first.header.revision, 0)
+    await chat.settle()
+
+
+@chatting
+async def test_reading_previews_counts_as_work(chat: Chat) -> None:
+    await chat.send(BOB, ANN, "question")
+    await chat.hold()
+    sends = [send(BOB, str(each), ANN, keep_history=True) for each in range(300)]
+    assert all(map(succeeded, (await chat.site.write(0, batch(*sends))).result.answers))
+    mark = Command(user_data={"mark_read": {"user_id": ANN, "peer_id": BOB, "through_revision": 1}})
+    answers = chat.site.world.cells[0].commit(batch(*[mark] * 1_000).SerializeToString()).result.answers
+    assert 0 < sum(map(succeeded, answers)) <= LIST_WORK_MAX // len(sends)
+    assert answers[-1].result.reason is Reason.TOO_MUCH_WORK

@@ -10,7 +10,7 @@ previews to a copy in memory. A restore deletes them, so they are not part of a 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import groupby
 from operator import itemgetter
@@ -19,7 +19,7 @@ from sortedcontainers import SortedDict
 
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
-from kvraft.machine import features, shards
+from kvraft.machine import features, shards, work
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.core import effects, keys
@@ -28,6 +28,8 @@ from kvraft.storage.interfaces import StateReader
 
 _VISIBLE = ("keep_for_sender", "change", "joined", "left")
 _MARKERS = b"\xff"
+_DECODING_WORK = 4
+"""Of a preview and its message."""
 
 
 def _shard_prefix(shard: int) -> bytes:
@@ -89,18 +91,39 @@ def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
     return list(map(_decode, rows))
 
 
-def including(state: StateReader, user_id: str, level: int = features.LATEST) -> StateReader:
-    """Returns the state as it will be once a user's previews are applied. Commands pass their `level`."""
+def of_channel(space: UserSpace, user_id: str, source_id: str) -> Iterator[tuple[int, Effect]]:
+    """Like `of_user`, for a command: yields those from the shard of one owner, and counts the work."""
+    if space.shards is not None:
+        prefix = _prefix(user_id) + shard_of(source_id).to_bytes(2)
+        for _, row in space.state.scan(prefix, prefix_end(prefix)):
+            space.looked_at += _DECODING_WORK + work.of_row(row)
+            yield _decode(row)
+
+
+def including(state: StateReader, user_id: str) -> StateReader:
+    """Returns the state as it will be once a user's previews are applied."""
     found = of_user(state, user_id)
     if not found:
         return state
-    copy = _Overlay(state)
+    return _apply(state, found, features.LATEST)[0]
+
+
+def applied(space: UserSpace, found: Iterable[tuple[int, Effect]]) -> StateReader:
+    """Like `including`, for a command: applies these previews at its level, and counts the work."""
+    state, cost = _apply(space.state, found, space.level)
+    space.looked_at += cost
+    return state
+
+
+def _apply(state: StateReader, found: Iterable[tuple[int, Effect]], level: int) -> tuple[StateReader, int]:
+    copy, cost = _Overlay(state), 0
     for revision, effect in found:
         space = UserSpace(KvSpace(copy, revision), effect.clock_ms, Touched(), level)
         space.shards = state.get(shards.TABLE)
         for _ in effects.receive(space, effect, revision):
             pass
-    return copy
+        cost += _DECODING_WORK + space.work
+    return copy, cost
 
 
 class _Overlay:

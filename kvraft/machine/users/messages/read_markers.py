@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
+from typing import NamedTuple
 
 from kvraft.api.limits import DEVICES_MAX, MEMBERS_MAX, READ_RECEIPT_MESSAGES_MAX
 from kvraft.api.reasons import Reason
@@ -21,6 +22,14 @@ from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.queues import collapse_keys
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import history_pb2, message_pb2
+
+
+class _Preview(NamedTuple):
+    """An entry of a conversation that has not been applied yet."""
+
+    arrival_revision: int
+    effect: cell_pb2.Effect
+    message: message_pb2.Message
 
 
 def _reads(request: history_pb2.MarkReadRequest) -> Callable[[StateReader], None] | None:
@@ -49,15 +58,19 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
         view = old
     else:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
-    for revision, message in previewed:
-        if revision <= max(request.through_revision, view.read_revision):
-            view = replace(view, read_revision=max(revision, view.read_revision))
+    read_revision, own_revision = view.read_revision, 0
+    for _, effect, message in previewed:
+        if effect.revision <= max(request.through_revision, read_revision):
+            read_revision = max(effect.revision, read_revision)
         elif message.HasField("event"):
             continue
         elif message.sender_id != user_id:
             unread_count += 1
         else:
-            unread_count = conversation.after_reading(revision)[1] if conversation and not group_id else 0
+            unread_count, own_revision = 0, effect.revision
+    if own_revision and conversation and not group_id:  # the peer may have replied
+        unread_count = conversation.after_reading(own_revision)[1]
+    view = replace(view, read_revision=read_revision)
     response = history_pb2.MarkReadResponse(read_revision=view.read_revision, unread_count=unread_count)
     before = old.read_revision
     if view.read_revision == before:
@@ -70,9 +83,10 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     else:
         space.put(place.thread(), view.encode(), row)
     if group_id:
-        before = max(before, view.after_revision if conversation else previewed[0][0] - 1)
+        before = max(before, view.after_revision if conversation else previewed[0].effect.revision - 1)
     elif previewed:  # retention may drop older entries for them
-        conversation = conversations.find(previews.including(space.state, user_id, space.level), place)
+        state = previews.applied(space, [(each.arrival_revision, each.effect) for each in previewed])
+        conversation = conversations.find(state, place)
     entries = conversation.entries(before, view.read_revision, reverse=True) if conversation else ()
     yield from _share(space, request, before, view.read_revision, entries)
     return response
@@ -105,16 +119,14 @@ def _share(
     yield from Route(space, user_id, [group_id or peer_id]).send(effect)
 
 
-def _previewed(
-    space: UserSpace, request: history_pb2.MarkReadRequest
-) -> list[tuple[int, message_pb2.Message]]:
-    """Returns the revision and message of each previewed entry of the conversation."""
-    found = []
-    for _, preview in previews.of_user(space.state, request.user_id) if space.shards else ():
-        message = message_pb2.Message.FromString(preview.message)
-        is_entry = preview.keep_for_sender or preview.enqueue.log_number
+def _previewed(space: UserSpace, request: history_pb2.MarkReadRequest) -> list[_Preview]:
+    """Returns the previewed entries of the conversation, oldest first."""
+    user_id, found = request.user_id, []
+    for arrival_revision, effect in previews.of_channel(space, user_id, request.group_id or request.peer_id):
+        message = message_pb2.Message.FromString(effect.message)
+        is_entry = effect.keep_for_sender or effect.enqueue.log_number
         if is_entry and (message.user_id, message.group_id) == (request.peer_id, request.group_id):
-            found.append((preview.revision, message))
+            found.append(_Preview(arrival_revision, effect, message))
     return found
 
 
