@@ -352,3 +352,42 @@ async def test_reading_previews_counts_as_work(chat: Chat) -> None:
     answers = chat.site.world.cells[0].commit(batch(*[mark] * 1_000).SerializeToString()).result.answers
     assert 0 < sum(map(succeeded, answers)) <= LIST_WORK_MAX // len(sends)
     assert answers[-1].result.reason is Reason.TOO_MUCH_WORK
+
+
+@chatting
+async def test_a_batch_sees_the_users_and_blocks_that_it_has_added(chat: Chat) -> None:
+    await chat.site.move("team", 2)
+    await chat.site.move("newcomer", 1)
+    scope = contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
+    commands = (
+        {"register_device": {"user_id": "newcomer", "device_id": "phone"}},
+        {"block_user": {"user_id": ANN, "blocked_id": "newcomer", "scope": scope}},
+        {"create_group": {"group": {"group_id": "team"}, "owner_id": "newcomer", "member_ids": [BOB]}},
+        {"add_group_members": {"group_id": "team", "actor_id": "newcomer", "user_ids": [ANN]}},
+    )
+    outcome = await chat.site.write(0, batch(*(Command(user_data=each) for each in commands)))
+    assert all(map(succeeded, outcome.result.answers[:3])), outcome
+    await chat.settle()
+    listed = [await chat.client.read(group_pb2.ListUserGroupsRequest(user_id=each)) for each in (ANN, BOB)]
+    assert [len(each.groups) for each in listed] == [0, 1]
+
+
+@chatting
+async def test_a_batch_keeps_the_history_of_a_user_whom_it_registers_again(chat: Chat) -> None:
+    await chat.site.apply(0, erase_user={"user_id": ANN})
+    await chat.settle()
+    register = Command(user_data={"register_device": {"user_id": ANN, "device_id": "phone"}})
+    outcome = await chat.site.write(2, batch(register, send(BOB, "1", ANN, keep_history=True)))
+    assert all(map(succeeded, outcome.result.answers)), outcome
+    await chat.settle()
+    assert await chat.history(ANN, BOB) == await chat.history(BOB, ANN) == ["1"]
+
+
+@chatting
+async def test_below_level_3_a_send_with_history_does_not_need_its_senders_cell(chat: Chat) -> None:
+    for cell in chat.site.world.cells:
+        for node in cell.nodes:
+            node.feature_level = 2
+    chat.site.hang(2, 30)
+    assert succeeded(await chat.site.write(0, send(BOB, "1", CY, keep_history=True)))
+    assert chat.site.queue(BOB) == ["1"]

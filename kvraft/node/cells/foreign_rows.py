@@ -59,8 +59,8 @@ class ForeignRows:
         for part, read in wanted:
             if cell_ids := self._rows.note_missing(read, requests):
                 lacking.append(((part, read), cell_ids))
-            elif part.backlog:
-                self._branch(part, self._after_backlog(part))
+            elif (earlier := self._prerequisites(part)) or part.backlog:
+                self._branch(part, self._read_after(part, earlier))
             else:
                 _add_rows(part, self._rows)
                 declared, request = declaration_of(part.command.user_data)
@@ -85,9 +85,16 @@ class ForeignRows:
 
         self._host.spawn(run())
 
-    async def _after_backlog(self, part: Part) -> None:
-        """Delivers the effects that a command follows. They may change its rows, so it reads them again."""
-        backlog, part.backlog = part.backlog, {}
+    def _prerequisites(self, part: Part) -> list[asyncio.Event]:
+        """Returns the ends of the earlier commands that may change the rows that a command has just read."""
+        read = self._rows.shards_read
+        return [each.ended for each in part.prerequisites if each.ended and each.shard in read]
+
+    async def _read_after(self, part: Part, earlier: list[asyncio.Event]) -> None:
+        """Awaits the commands and effects that a command follows, and then reads its rows again."""
+        backlog, part.backlog, part.prerequisites = part.backlog, {}, ()
+        for ended in earlier:
+            await ended.wait()
         await urgent.deliver(self._host, backlog, self._retries)
         again = ForeignRows(self._host, self._retries, self._on_attached, self._on_failed)
         await again.attach([part], is_repeated=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -32,6 +33,7 @@ class Part:
         "backlog",
         "command",
         "earlier",
+        "ended",
         "has_effects",
         "is_idempotent",
         "is_in_doubt",
@@ -40,6 +42,7 @@ class Part:
         "on_turn",
         "outcome",
         "owner_id",
+        "prerequisites",
         "shard",
         "stage",
         "unavailable_cell",
@@ -56,6 +59,10 @@ class Part:
         self.later: Part | None = None
         """Its neighbors among the unfinished commands of its owner."""
         self.may_be_overtaken = False
+        self.ended: asyncio.Event | None = None
+        """Exists if it writes rows that the commands of other owners read."""
+        self.prerequisites: Sequence[Part] = ()
+        """Earlier such commands, which must end before it reads their shards."""
         self.backlog: dict[tuple[int, int], int] = {}
         """The outbox entries that must be delivered before it (`urgent.Backlog`)."""
         self.has_effects = True
@@ -86,18 +93,26 @@ class Part:
 class Order:
     """The unfinished commands of each user or group, oldest first. Writes that share one keep their order."""
 
-    __slots__ = ("_last",)
+    __slots__ = ("_last", "_prerequisites")
 
     def __init__(self) -> None:
         self._last: dict[str, Part] = {}
+        self._prerequisites: dict[Part, None] = {}
 
     def append(self, part: Part) -> None:
         if (last := self._last.get(part.owner_id)) is not None:
             part.earlier, last.later = last, part
         self._last[part.owner_id] = part
+        if part.ended is not None:
+            self._prerequisites[part] = None
+        elif self._prerequisites and part.stage is Stage.PREPARING:
+            part.prerequisites = list(self._prerequisites)
 
     def remove(self, part: Part) -> None:
         """Does nothing for a command that was not appended."""
+        if part.ended is not None:
+            self._prerequisites.pop(part, None)
+            part.ended.set()
         earlier, later = part.earlier, part.later
         part.earlier = part.later = None
         if earlier is not None:

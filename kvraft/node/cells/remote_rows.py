@@ -43,6 +43,8 @@ class RemoteRows:
         self._missing_ranges: dict[_Range, int] = {}
         self.used: dict[bytes, bytes] = {}
         """The fetched rows that the last run has read."""
+        self.shards_read: set[int | None] = set()
+        """The shards in which the last run has looked for rows."""
         self.revision = 0
         """The highest revision of the cells that have responded."""
         self.unavailable: set[int] = set()
@@ -79,7 +81,7 @@ class RemoteRows:
 
     def _try(self, read: Callable[[StateReader], T]) -> tuple[list[T], ReadRowsRequest]:
         """Returns the result of one run if it lacks nothing, and what it lacks."""
-        self._missing_keys, self._missing_ranges, self.used = {}, {}, {}
+        self._missing_keys, self._missing_ranges, self.used, self.shards_read = {}, {}, {}, set()
         results = []
         try:
             results.append(read(self))
@@ -93,6 +95,7 @@ class RemoteRows:
 
     def _is_local(self, key: bytes) -> bool:
         shard, table = shards.location(key), self._host.state.get(shards.TABLE)
+        self.shards_read.add(shard)
         return shard is None or table is None or (self._is_fresh and table[shard] in shards.SERVED)
 
     def get(self, key: bytes) -> bytes | None:

@@ -21,7 +21,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import plain
+from kvraft.machine import features, plain
 from kvraft.machine.cells import routing
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.shards import FEED, HOME
@@ -37,8 +37,10 @@ from kvraft.node.refusals import request_error
 LIST_BYTES_MAX = 1 << 20
 """Of the commands of one proposal, with their foreign rows. A larger command is proposed alone."""
 _ELSEWHERE = (Reason.SHARD_MOVED, Reason.SHARD_MOVING)
-_COMMUTATIVE = ("open_session", "mark_read")
-"""No later command depends on these, so they hold none back while they wait for another cell."""
+_OVERTAKABLE = ("open_session", "mark_read")
+"""While these wait for another cell, they hold back no later command, such as a send or a logout."""
+_PREREQUISITES = ("register_device", "block_user", "unblock_user")
+"""These write rows that later commands of other owners may read."""
 
 
 def _answers(answer: Answer) -> Sequence[Answer]:
@@ -111,7 +113,7 @@ class Write:
             if self._is_list and isinstance(scanned, plain.Outgoing):  # needs no key
                 part = Part(commands[position], shard_of(scanned.user_id), scanned.user_id, advance)
                 part.has_effects = scanned.keep_history or scanned.copy_to_sender
-                if not part.has_effects or self._is_within_cell(scanned):
+                if not part.has_effects or self._is_within_cell(scanned) or self._skips_reads(part):
                     part.stage = Stage.READY
             else:
                 part = self._new_part(commands[position], position, advance)
@@ -142,6 +144,13 @@ class Write:
             and not urgent.backlog(host.state, sender, [message.user_id])
         )
 
+    def _skips_reads(self, part: Part) -> bool:
+        """Returns whether a send would only read its sender's revision, at a level that ignores it."""
+        if self._host.feature_level >= features.CAUSAL_REVISIONS or not _is_send(part):
+            return False
+        request = part.command.user_data.send_message
+        return not (request.device_payloads or request.message.HasField("media"))
+
     def _new_part(self, command: Command, position: int, advance: Callable[[], None]) -> Part:
         shard = routing.shard_of_command(command)
         if shard is None or shard == HOME:
@@ -154,8 +163,10 @@ class Write:
             part.is_idempotent = self._has_id
             if self._has_id:
                 command.shard_key = request_ids.shard_key(self._request, position)
-        if reads_of(command.user_data) is None:
+        if reads_of(command.user_data) is None or self._skips_reads(part):
             part.stage = Stage.READY
+        if command.user_data.WhichOneof("command") in _PREREQUISITES:
+            part.ended = asyncio.Event()
         self._has_stored_results |= not _is_send(part)
         return part
 
@@ -307,7 +318,7 @@ class Write:
 
     def _let_overtake(self, part: Part) -> None:
         if part.stage is Stage.PREPARING and not part.may_be_overtaken:
-            part.may_be_overtaken = part.command.user_data.WhichOneof("command") in _COMMUTATIVE
+            part.may_be_overtaken = part.command.user_data.WhichOneof("command") in _OVERTAKABLE
             if part.may_be_overtaken:
                 self._wake_followers(part)
 
