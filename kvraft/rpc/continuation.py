@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Sequence
+from dataclasses import replace
 from weakref import WeakValueDictionary
 
 from kvraft.api import errors
@@ -63,7 +64,7 @@ class BatchWriter:
         )
 
     async def _complete(self, write: Write, options: ListOptions) -> Answer:
-        options = ListOptions(order=options.order)  # without progress: its positions would differ
+        options = replace(options, on_progress=None)  # its positions would differ
         answer = await self._propose(write, options)
         examined = _parts(answer) if self._node.cells.is_sharded else _parts(answer)[-1:]
         if not any(map(_is_skipped, examined)) or self._node.feature_level < LEVEL:

@@ -12,6 +12,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.core.rows import find_user
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.cells.retry import PATIENCE_S
+from kvraft.rpc.users import message_service
 from tests.sim.cells import mutants
 from tests.sim.cells.site import Site, batch, on_three_cells, send, succeeded
 
@@ -137,3 +138,15 @@ def test_a_list_that_stalls_is_detected(monkeypatch: pytest.MonkeyPatch) -> None
     mutants.LISTS_STALL.inject(monkeypatch)
     with pytest.raises(AssertionError):
         test_a_call_fails_only_if_it_needs_the_unavailable_cell_itself("a lease", {})
+
+
+def test_a_batch_of_sends_reports_each_result_before_a_client_gives_up() -> None:
+    async def story(site: Site) -> None:
+        site.hang(2, 30)
+        began_s, commands = site.now_s(), (send(site.user(2), "1"), send(site.user(1), "1"))
+        outcome = await site.write(0, batch(*commands), options=message_service._BATCH_OPTIONS)
+        assert site.now_s() - began_s < 2  # the first attempt gets half of a timeout of 4 to 5 s
+        failed, sent = outcome.result.answers
+        assert (failed.result.reason, succeeded(sent)) == (Reason.OUTCOME_UNKNOWN, True)
+
+    on_three_cells(story)

@@ -137,6 +137,8 @@ class ListOptions:
     on_progress: Callable[[Sequence[Outcome | None]], None] | None = None
     """Receives the outcomes so far, whenever others are waiting for another cell. The list then does not fail
     as a whole because other cells are unavailable."""
+    partial_after_s: float | None = None
+    """Once it has taken this long and some commands have ended, the others fail."""
 
 
 DEFAULT_OPTIONS = ListOptions()

@@ -96,7 +96,7 @@ class Write:
         """Running steps that precede the first proposal."""
         self._is_stalled = options.is_unordered
         """Whether the commands have stopped waiting for each other."""
-        self._stall_timer: asyncio.TimerHandle | None = None
+        self._timers: list[asyncio.TimerHandle] = []
         self._has_proposed = False
         self._busy_cells: set[int] = set()
         self._reported_open = -1
@@ -132,6 +132,8 @@ class Write:
             self._hold(self._begin)
         elif self._options.on_progress:
             self._start_stall_timer()
+        if self._options.partial_after_s is not None:
+            self._call_later(self._options.partial_after_s, self._give_up)
         self._advance()
 
     def _is_within_cell(self, message: plain.Outgoing) -> bool:
@@ -238,7 +240,7 @@ class Write:
 
     def _start_stall_timer(self) -> None:
         if not self._is_stalled:
-            self._stall_timer = asyncio.get_running_loop().call_later(STALL_S, self._guarded, self._stall)
+            self._call_later(STALL_S, self._stall)
 
     def _stall(self) -> None:
         self._is_stalled = True
@@ -424,6 +426,14 @@ class Write:
             part.unavailable_cell = cell_id if error.reason in TRANSIENT else None
             self._settle(part, in_doubt(error) if part.is_in_doubt else error)
 
+    def _give_up(self) -> None:
+        if any(isinstance(part.outcome, Answer) for part in self._parts):
+            owners = self._host.shard_map().owners
+            for part in self._open:
+                part.is_in_doubt |= part.stage in (Stage.BUSY, Stage.LOCAL)
+                self._fail([part], RequestError.of(Reason.NO_LEADER), owners[part.shard])
+            self._advance()
+
     def _settle(self, part: Part, outcome: Outcome) -> None:
         if part.outcome is None:
             part.outcome, part.stage = outcome, Stage.DONE
@@ -465,14 +475,17 @@ class Write:
 
     def _respond(self, outcome: Outcome) -> None:
         on_answer, self._on_answer = self._on_answer, None
-        if self._stall_timer is not None:
-            self._stall_timer.cancel()
+        for timer in self._timers:
+            timer.cancel()
         if on_answer is not None:
             for part in self._open:
                 self._settle(part, outcome)
             on_answer(outcome)
 
     # --- tasks ----------------------------------------------------------------------------------
+
+    def _call_later(self, delay_s: float, step: Callable[[], None]) -> None:
+        self._timers.append(asyncio.get_running_loop().call_later(delay_s, self._guarded, step))
 
     def _hold(self, step: Callable[[], Awaitable[None]]) -> None:
         async def run() -> None:

@@ -16,6 +16,7 @@ from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.queues import queues
+from kvraft.node.cells.parts import ListOptions
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.rpc import rules
@@ -36,6 +37,8 @@ from kvraft.v1 import message_pb2
 from kvraft.wire.status import code_number
 
 _LIST_QUEUES = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ListQueues"]
+_BATCH_OPTIONS = ListOptions(partial_after_s=1.5)
+"""Longer than an election, and shorter than a client's first attempt, whose timeout loses all results."""
 
 
 class MessageServicer(UserService):
@@ -87,6 +90,7 @@ class MessageServicer(UserService):
                 rules.Write(batch.SerializeToString(), grows_state=True),
                 client_id=batch.client_id,
                 allow_partial=request.allow_partial,
+                options=_BATCH_OPTIONS,
             )
             assert isinstance(answer.result, ListResult), answer
             revision, applied = answer.revision, iter(answer.result.answers)
