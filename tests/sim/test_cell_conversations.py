@@ -391,3 +391,25 @@ async def test_below_level_3_a_send_with_history_does_not_need_its_senders_cell(
     chat.site.hang(2, 30)
     assert succeeded(await chat.site.write(0, send(BOB, "1", CY, keep_history=True)))
     assert chat.site.queue(BOB) == ["1"]
+
+
+@chatting
+async def test_concurrent_sends_do_not_each_deliver_the_others_copies(chat: Chat) -> None:
+    count, size_bytes, proposed = 60, 16_000, [0]
+    node = chat.site.node(1).cells
+    propose = node.propose
+
+    async def counting(cell_id: int, command: bytes, **options):
+        proposed[0] += len(command) * (cell_id == 0)
+        return await propose(cell_id, command, **options)
+
+    async def send_later(number: int) -> None:
+        await asyncio.sleep(number / 2_000)
+        command = send(BOB, str(number), ANN, keep_history=True)
+        command.user_data.send_message.message.payload = bytes(size_bytes)
+        assert succeeded(await chat.site.write(1, command))
+
+    node.propose = counting
+    await asyncio.gather(*map(send_later, range(count)))
+    assert len(await chat.history(ANN, BOB)) == count
+    assert count * size_bytes <= proposed[0] < 2.2 * count * size_bytes  # once urgently, once by the courier

@@ -68,6 +68,7 @@ class Cells:
         self.freeze_seconds = Histogram(REQUEST_SECONDS)
         self.proxied = Counter[str]()
         """Calls to other cells for clients, by kind."""
+        self.deliveries: dict[tuple[int, int], host.Delivery] = {}
         self.on_lost_shards: set[Callable[[], None]] = set()
         """Called after this cell has stopped serving some shards."""
         self.on_tunnel: Handler | None = None

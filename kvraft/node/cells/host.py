@@ -20,6 +20,8 @@ from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
 
 T = TypeVar("T")
+Delivery = asyncio.Future[dict[tuple[int, int], int] | None]
+"""An `urgent` delivery. Its result is the last entry sent in each channel, or None if it has failed."""
 
 
 class Host(Protocol):
@@ -88,6 +90,8 @@ class RoutingHost(Host, RetryHost, Protocol):
     """A node that accepts clients' writes."""
 
     proxied: Counter[str]
+    deliveries: dict[tuple[int, int], Delivery]
+    """Those in progress, by source and destination shard."""
 
     @property
     def feature_level(self) -> int: ...

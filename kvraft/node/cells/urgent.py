@@ -23,7 +23,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.commands import declaration_of
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells.courier import BYTES_MAX, CHANNEL_ENTRIES_MAX, ENTRIES_MAX
-from kvraft.node.cells.host import RoutingHost, apply_all
+from kvraft.node.cells.host import Delivery, RoutingHost, apply_all
 from kvraft.node.cells.parts import Part
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries
@@ -104,35 +104,63 @@ async def deliver(host: RoutingHost, waiting: Backlog, retries: Retries) -> None
 
 
 async def _attempt(host: RoutingHost, waiting: Backlog) -> None:
-    """Makes one attempt, and removes from `waiting` what has arrived. Raises RequestError."""
+    """Makes one attempt, and removes from `waiting` what has arrived. Raises RequestError.
+
+    A channel has one urgent delivery at a time, or concurrent requests would each propose its entries."""
     sent: Backlog = {}
     while waiting:
         owners = host.shard_map().owners
         cell_id = owners[next(iter(waiting))[1]]
         wanted = {ends: last for ends, last in waiting.items() if owners[ends[1]] == cell_id}
-        commands = await RemoteRows(host, is_fresh=True).run(partial(_batch, host, wanted, sent))
-        answers = await apply_all(host, cell_id, commands) if commands else ()
-        for command, answer in zip(commands, answers, strict=True):
-            if isinstance(answer.result, Failed):
-                if answer.result.reason is Reason.TOO_MUCH_WORK:
-                    break  # the rest goes into the next batch
-                raise request_error(answer.result)
-            ends = command.deliver.source, command.deliver.destination
-            sent[ends] = command.deliver.seq
-            if sent[ends] == waiting[ends]:
+        if running := {ends: host.deliveries[ends] for ends in wanted if ends in host.deliveries}:
+            await asyncio.wait(set(running.values()))
+            for ends, delivery in running.items():
+                if (reached := delivery.result()) is None:
+                    raise RequestError.of(Reason.NO_LEADER)  # its failure counts as ours
+                sent[ends] = max(sent.get(ends, 0), reached.get(ends, 0))
+        else:
+            await _send_alone(host, cell_id, wanted, sent)
+        for ends, last in wanted.items():
+            if sent.get(ends, 0) >= last:
                 del waiting[ends]
-        for ends in () if commands else wanted:
-            del waiting[ends]
+
+
+async def _send_alone(host: RoutingHost, cell_id: int, wanted: Backlog, sent: Backlog) -> None:
+    delivery: Delivery = asyncio.get_running_loop().create_future()
+    host.deliveries.update(dict.fromkeys(wanted, delivery))
+    try:
+        await _send(host, cell_id, wanted, sent)
+        delivery.set_result(sent)
+    finally:
+        for ends in wanted:
+            del host.deliveries[ends]
+        if not delivery.done():
+            delivery.set_result(None)
+
+
+async def _send(host: RoutingHost, cell_id: int, wanted: Backlog, sent: Backlog) -> None:
+    """Proposes one batch, and records in `sent` how far each channel has got."""
+    commands = await RemoteRows(host, is_fresh=True).run(partial(_batch, host, wanted, sent))
+    if not commands:
+        sent.update(wanted)
+        return
+    for command, answer in zip(commands, await apply_all(host, cell_id, commands), strict=True):
+        if isinstance(answer.result, Failed):
+            if answer.result.reason is Reason.TOO_MUCH_WORK:
+                break  # the rest goes into the next batch
+            raise request_error(answer.result)
+        sent[command.deliver.source, command.deliver.destination] = command.deliver.seq
 
 
 def _batch(host: RoutingHost, wanted: Backlog, sent: Backlog, state: StateReader) -> list[CellCommand]:
-    """Returns the next wanted entries after those that have been `sent`."""
+    """Returns the next entries after those that have been `sent`, of the channels that lack wanted ones."""
     commands, size_bytes = list[CellCommand](), 0
     for (source, destination), last in wanted.items():
-        after = max(outbox.find(state, source, destination).confirmed, sent.get((source, destination), 0))
-        if last - after > _UNCHECKED_MAX or host.serves_shard(destination):
+        channel = outbox.find(state, source, destination)
+        after = max(channel.confirmed, sent.get((source, destination), 0))
+        if channel.last - after > _UNCHECKED_MAX or host.serves_shard(destination):
             after = max(after, inbox.position(state, source, destination).received)
-        count = max(0, min(last - after, CHANNEL_ENTRIES_MAX))
+        count = min(max(last, channel.last) - after, CHANNEL_ENTRIES_MAX) if after < last else 0
         for entry in outbox.entries(state, source, destination, count, after):
             entry.is_urgent = True
             commands.append(CellCommand(deliver=entry))
