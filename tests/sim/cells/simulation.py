@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from contextvars import Context
 from dataclasses import dataclass
 from hashlib import sha256
 from types import SimpleNamespace
@@ -49,7 +50,8 @@ class Result:
 def run(seed: int, show: Callable[[str], None] | None = None, story: Story | None = None) -> Result:
     """Runs a seed. `show` receives a trace, and `story` replaces the random faults and workload."""
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=VirtualLoop) as runner:
-        return runner.run(_run(seed, show, story or _story, patch))
+        # An empty context, because other tests leave their caller in this thread's.
+        return runner.run(_run(seed, show, story or _story, patch), context=Context())
 
 
 async def _run(

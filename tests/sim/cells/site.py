@@ -18,6 +18,7 @@ from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 
 CELLS, USERS_PER_CELL = 3, 2
+STORY_S_MAX = 600
 
 
 class Site:
@@ -99,7 +100,8 @@ def on_three_cells(story: Callable[[Site], Awaitable[None]]) -> None:
         world.observers.clear()  # they know only the random workload
         site = Site(world)
         await site.set_up()
-        await story(site)
+        async with asyncio.timeout(STORY_S_MAX):
+            await story(site)
 
     if (failure := run(1, story=whole).failure) is not None:
         raise failure

@@ -166,10 +166,10 @@ def test_a_transaction_begins_anew_if_what_it_has_seen_is_changed(tell: Tell) ->
         await etcd.kv.Put(rpc_pb2.PutRequest(key=b"key000000", value=b"old"))
         write = node.write
 
-        async def late(command: bytes, *, grows_state: bool, work: int = 0) -> Any:
+        async def late(command: bytes, **options: Any) -> Any:
             if b"old" in command:
                 put_rows(node, 1, value=b"other")
-            return await write(command, grows_state=grows_state, work=work)
+            return await write(command, **options)
 
         node.write = late  # type: ignore[method-assign]
         kept = rpc_pb2.PutRequest(key=b"key000000", ignore_value=True, prev_kv=True)
