@@ -128,10 +128,11 @@ class RemoteRows:
             self._missing_ranges[wanted] = min(limit, _LIMIT_MAX)
 
     def _by_cell(self, missing: ReadRowsRequest) -> dict[int, ReadRowsRequest]:
-        owners, requests = [*self._host.shard_map().owners, 0], dict[int, ReadRowsRequest]()
+        owners, requests = self._host.shard_map().owners, dict[int, ReadRowsRequest]()
 
         def request_for(key: bytes) -> ReadRowsRequest:
-            return requests.setdefault(owners[shards.location(key) or 0], ReadRowsRequest())
+            shard = shards.location(key) or 0
+            return requests.setdefault(0 if shard == shards.HOME else owners[shard], ReadRowsRequest())
 
         for key in missing.keys:
             request_for(key).keys.append(key)
