@@ -66,6 +66,10 @@ class Ownership:
         self._table = self._machine.shards
         self._steps = [each.cell.shard for each in command.list.commands if each.cell.HasField("shard")]
         self._clock_ms = max(self._machine.clock_ms, cell.time_ms())
+        entries = (each.cell.deliver for each in command.list.commands if each.cell.HasField("deliver"))
+        self._offered = {(each.source, each.destination, each.seq): each.effect.revision for each in entries}
+        self._newest_cause = 0
+        """The highest revision of a command whose effect this entry has applied."""
 
     def write(self, key: bytes, row: bytes | None, previous: bytes | None) -> None:
         if key == shards.MAP:
@@ -105,6 +109,7 @@ class Ownership:
         hold = self._cell.state.get(shards.HOLD)
         if hold and self._clock_ms < int.from_bytes(hold[8:]):
             raise Violation(f"6: channel {channel} advanced during a hold")
+        self._newest_cause = max(self._newest_cause, self._offered.get((*channel, seq), 0))
         self._world.events["outbox entry"] += 1
 
     def _channel_changed(self, channel: tuple[int, int]) -> None:
@@ -132,6 +137,8 @@ class Ownership:
                 self._frozen[shard] = source.state.view(), *self._freezes[shard]
 
     def end(self, _answer) -> None:
+        if self._newest_cause and self._machine.revision <= self._newest_cause:
+            raise Violation(f"6: an effect of revision {self._newest_cause} did not raise the revision")
         table = self._machine.shards
         if self._machine.clock_ms != self._clock_ms:
             raise Violation(f"2: the clock of cell {self._cell.cell_id} is not its leader's")
