@@ -10,6 +10,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.core.rows import find_user
+from kvraft.node.cells import router
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.cells.retry import PATIENCE_S
 from kvraft.rpc.users import message_service
@@ -148,5 +149,24 @@ def test_a_batch_of_sends_reports_each_result_before_a_client_gives_up() -> None
         assert site.now_s() - began_s < 2  # the first attempt gets half of a timeout of 4 to 5 s
         failed, sent = outcome.result.answers
         assert (failed.result.reason, succeeded(sent)) == (Reason.OUTCOME_UNKNOWN, True)
+
+    on_three_cells(story)
+
+
+def test_a_slow_batch_of_sends_is_completed_while_it_makes_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(site: Site) -> None:
+        node = site.node(0).cells
+        propose = node.propose
+
+        async def slowly(*arguments, **options):
+            await asyncio.sleep(1)
+            return await propose(*arguments, **options)
+
+        node.propose = slowly
+        monkeypatch.setattr(router, "LIST_BYTES_MAX", 1)
+        commands = [send(site.user(1), name) for name in "1234"]
+        outcome = await site.write(0, batch(*commands), options=message_service._BATCH_OPTIONS)
+        assert all(map(succeeded, outcome.result.answers)), outcome
+        assert site.queue(site.user(1)) == list("1234")
 
     on_three_cells(story)

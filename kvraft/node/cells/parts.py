@@ -138,7 +138,7 @@ class ListOptions:
     """Receives the outcomes so far, whenever others are waiting for another cell. The list then does not fail
     as a whole because other cells are unavailable."""
     partial_after_s: float | None = None
-    """Once it has taken this long and some commands have ended, the others fail."""
+    """Once some commands have ended and no cell has responded for this long, the others fail."""
 
 
 DEFAULT_OPTIONS = ListOptions()

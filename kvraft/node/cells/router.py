@@ -98,6 +98,8 @@ class Write:
         """Whether the commands have stopped waiting for each other."""
         self._timers: list[asyncio.TimerHandle] = []
         self._has_proposed = False
+        self._answered_s = 0.0
+        """When a cell last applied one of its lists."""
         self._busy_cells: set[int] = set()
         self._reported_open = -1
         self._turns: dict[Callable[[], None], None] = {}
@@ -133,7 +135,7 @@ class Write:
         elif self._options.on_progress:
             self._start_stall_timer()
         if self._options.partial_after_s is not None:
-            self._call_later(self._options.partial_after_s, self._give_up)
+            self._give_up_after(self._options.partial_after_s, self._host.now_s())
         self._advance()
 
     def _is_within_cell(self, message: plain.Outgoing) -> bool:
@@ -332,6 +334,7 @@ class Write:
             self._retry(cell_id, parts, error)
             return
         self._busy_cells.remove(cell_id)
+        self._answered_s = self._host.now_s()
         applied, moved = [], []
         for part, answer in zip(parts, answers, strict=True):
             if (reason := _reason(answer)) in _ELSEWHERE:
@@ -426,8 +429,13 @@ class Write:
             part.unavailable_cell = cell_id if error.reason in TRANSIENT else None
             self._settle(part, in_doubt(error) if part.is_in_doubt else error)
 
-    def _give_up(self) -> None:
-        if any(isinstance(part.outcome, Answer) for part in self._parts):
+    def _give_up_after(self, delay_s: float, since_s: float) -> None:
+        self._call_later(since_s + delay_s - self._host.now_s(), partial(self._give_up, delay_s, since_s))
+
+    def _give_up(self, delay_s: float, since_s: float) -> None:
+        if self._answered_s > since_s:
+            self._give_up_after(delay_s, self._answered_s)
+        elif any(isinstance(part.outcome, Answer) for part in self._parts):
             owners = self._host.shard_map().owners
             for part in self._open:
                 part.is_in_doubt |= part.stage in (Stage.BUSY, Stage.LOCAL)
