@@ -11,6 +11,7 @@ Modules:
     cache        serves stale reads from memory
     changes      follows changes of keys
     policy       method and rate limits per token
+    admission    bounds the requests in flight and refuses overload
     budget       the memory budget for request bodies
     parsing      bounds on the cost of parsing and decompression
     problems     error mapping for every route
