@@ -31,6 +31,8 @@ LEASE_TTL_MS_MIN = 1_000
 """Minimum lease TTL."""
 LEASE_TTL_MS_MAX = 366 * DAY_MS
 """Maximum lease TTL."""
+GATEWAY_LEASE_TTL_MS = 15_000
+"""How long the sessions of a gateway outlive its last renewal."""
 
 # --- Requests and batches ---
 

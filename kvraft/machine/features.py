@@ -42,3 +42,5 @@ DROP_COUNTS = 3
 """A queue counts the messages that skip it, and a group send reports its members in other cells."""
 CROSS_CELL_MEDIA = 3
 """A share excludes blockers in other cells, and a file briefly outlives its last share."""
+GATEWAY_LEASES = 3
+"""Each cell holds leases for gateways, and the sessions of any lease end in small steps."""

@@ -8,22 +8,25 @@ the log, has renewed it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from collections.abc import Iterable
+from itertools import islice
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import leases
+from kvraft.machine import features, leases
 from kvraft.machine.leases import Lease
 from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, RevokeLeaseResult
 from kvraft.machine.space import KvSpace
-from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.accounts import gateway_leases, sessions
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateTransaction
 
 KEYS_AT_ONCE_MAX = 10_000
 """Keys and sessions that end with leases in one command, as many as DeleteRange: it would hold up everything
 else too long otherwise. A lease with more of them ends in steps of so many."""
+SESSIONS_AT_ONCE_MAX = 100
+"""Of those, the sessions, from feature level 3. Ending one costs as much as deleting dozens of keys."""
 
 _Doomed = bytes | tuple[str, str]
 """A key, or the user and device of a session."""
@@ -32,7 +35,7 @@ _Doomed = bytes | tuple[str, str]
 def grant(space: KvSpace, command: command_pb2.GrantLeaseCommand, clock_ms: int) -> GrantLeaseResult | Failed:
     """Grants a new lease, whose life begins now."""
     state, lease_id = space.state, command.lease_id
-    if lease_id and leases.find(state, lease_id) is not None:
+    if lease_id and _is_taken(state, lease_id):
         return Failed(Reason.LEASE_EXISTS, lease_id)
     if not lease_id:
         lease_id = space.revision
@@ -41,6 +44,10 @@ def grant(space: KvSpace, command: command_pb2.GrantLeaseCommand, clock_ms: int)
     ttl_ms = command.ttl_ms
     leases.add(state, Lease(lease_id, ttl_ms, clock_ms + ttl_ms, space.revision, space.caller.name))
     return GrantLeaseResult(lease_id, ttl_ms)
+
+
+def _is_taken(state: StateTransaction, lease_id: int) -> bool:
+    return leases.find(state, lease_id) is not None or gateway_leases.expiry_of(state, lease_id) is not None
 
 
 def renew(
@@ -63,47 +70,75 @@ def revoke(space: UserSpace, command: command_pb2.RevokeLeaseCommand) -> RevokeL
     lease = leases.get_own(space.state, command.lease_id, space.space.caller)
     if lease is None:
         return Failed(Reason.LEASE_NOT_FOUND, command.lease_id)
-    return RevokeLeaseResult(_end(space, lease, _first(space, lease)))
+    return RevokeLeaseResult(_end(space, lease, *_first(space, lease)))
 
 
 def expire(space: UserSpace, lease_ids: Iterable[int]) -> bool:
     """Ends those leases that are past their time, in the given order. A lease whose keys and sessions do not
     fit beside those of the leases before it is left for the next time. False: nothing was changed."""
     changed = False
-    left = KEYS_AT_ONCE_MAX
+    left, sessions_left = KEYS_AT_ONCE_MAX, sessions_at_once(space)
     for lease_id in lease_ids:
         lease = leases.find(space.state, lease_id)
         if lease is None or lease.expires_ms > space.clock_ms:
             continue
-        doomed = _first(space, lease)
-        if changed and len(doomed) > left:
+        doomed, goes_on = _first(space, lease)
+        session_count = sum(isinstance(each, tuple) for each in doomed)
+        if changed and (goes_on or len(doomed) > left or session_count > sessions_left):
             break
-        _end(space, lease, doomed)
-        left = max(0, left - len(doomed))
+        _end(space, lease, doomed, goes_on)
+        left, sessions_left = left - len(doomed), sessions_left - session_count
         changed = True
     return changed
+
+
+def expire_gateways(space: UserSpace, lease_ids: Iterable[int]) -> None:
+    """Takes one step in ending those gateway leases that have expired."""
+    left = SESSIONS_AT_ONCE_MAX
+    for lease_id in lease_ids:
+        expires_ms = gateway_leases.expiry_of(space.state, lease_id)
+        if left and expires_ms is not None and expires_ms <= space.clock_ms:
+            left -= _end_gateway(space, lease_id, left)
+
+
+def _end_gateway(space: UserSpace, lease_id: int, count_max: int) -> int:
+    """Ends sessions of a gateway lease, and with the last one the lease. Returns their number."""
+    devices = list(islice(sessions.indexed(space.state, keys.BY_GATEWAY, lease_id), count_max + 1))
+    for device in devices[:count_max]:
+        sessions.end(space, *device, SessionEnd.EXPIRED)
+    goes_on = len(devices) > count_max
+    gateway_leases.set_expiry(space.state, lease_id, gateway_leases.ENDING if goes_on else None)
+    return len(devices) - goes_on
+
+
+def sessions_at_once(space: UserSpace) -> int:
+    """Returns how many sessions one command may end."""
+    return SESSIONS_AT_ONCE_MAX if space.level >= features.GATEWAY_LEASES else KEYS_AT_ONCE_MAX
 
 
 def end_all(space: UserSpace) -> None:
     """Ends every lease, whatever its time and however much ends with it."""
     for lease_id in list(leases.due(space.state, leases.END_OF_TIME_MS)):
         while (lease := leases.find(space.state, lease_id)) is not None:
-            _end(space, lease, _first(space, lease))
+            _end(space, lease, *_first(space, lease))
+    for lease_id in list(gateway_leases.due(space.state, leases.END_OF_TIME_MS)):
+        while gateway_leases.expiry_of(space.state, lease_id) is not None:
+            _end_gateway(space, lease_id, KEYS_AT_ONCE_MAX)
 
 
-def _first(space: UserSpace, lease: Lease) -> list[_Doomed]:
-    """Returns the keys of a lease and then its sessions; one more than may go at once, if there are more."""
+def _first(space: UserSpace, lease: Lease) -> tuple[list[_Doomed], bool]:
+    """Returns the keys and then the sessions of a lease that one command ends, and whether more remain."""
     state, lease_id = space.state, lease.lease_id
-    doomed: Iterator[_Doomed] = chain(leases.attached(state, lease_id), sessions.of_lease(state, lease_id))
-    return list(islice(doomed, KEYS_AT_ONCE_MAX + 1))
+    doomed: list[_Doomed] = list(islice(leases.attached(state, lease_id), KEYS_AT_ONCE_MAX + 1))
+    count_max = min(KEYS_AT_ONCE_MAX, len(doomed) + sessions_at_once(space))
+    doomed += islice(sessions.indexed(state, keys.BY_LEASE, lease_id), count_max + 1 - len(doomed))
+    return doomed[:count_max], len(doomed) > count_max
 
 
-def _end(space: UserSpace, lease: Lease, doomed: list[_Doomed]) -> int:
-    """Ends the keys and sessions, and then the lease or, if there are too many, only the promise of it. How
-    many keys were deleted."""
-    goes_on = len(doomed) > KEYS_AT_ONCE_MAX
+def _end(space: UserSpace, lease: Lease, doomed: list[_Doomed], goes_on: bool) -> int:
+    """Ends these keys and sessions, and then the lease unless more remain. Returns the number of keys."""
     deleted = 0
-    for each in doomed[:KEYS_AT_ONCE_MAX]:
+    for each in doomed:
         if isinstance(each, bytes):
             row = space.space.get(each)
             assert row is not None, f"a key is attached to lease {lease.lease_id} but does not exist"

@@ -433,6 +433,7 @@ class Machine:
         if command.user_data:
             yield due.work_ahead(users)
         ended = lease_commands.expire(users, command.lease_ids)
+        lease_commands.expire_gateways(users, command.gateway_lease_ids)
         forgotten, work = self._clients.forget_idle(command.client_ids, self.clock_ms)
         if command.user_data:
             yield from due.do(users)

@@ -47,7 +47,7 @@ OWNERS, DUE = b"\x04", b"\x06"
 """Followed by a slot."""
 
 _SLOT_AT = {0x04: 1, 0x05: 5, 0x06: 1}
-_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11}
+_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11, 0x10: 9}
 _PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
 _INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _PUSH_FEED)))
 _MEDIA_STORE = b"\x0f\x00"

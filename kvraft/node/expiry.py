@@ -13,7 +13,8 @@ So an election makes no lease longer or shorter by itself; what may make one sho
 clocks are ahead of the ones before.
 
 The sessions of a sharded cluster keep working while cell 0 is down, but their leases cannot be renewed. After
-an outage, cell 0 therefore gives the holders of leases without keys `GRACE_MS` to renew them.
+an outage, cell 0 therefore gives the holders of leases without keys `GRACE_MS` to renew them. Every
+cell does the same for its gateway leases.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from kvraft.machine import clients, keyed_answers, leases
 from kvraft.machine.cells import shard_answers
 from kvraft.machine.results import Answer
 from kvraft.machine.users import due
+from kvraft.machine.users.accounts import gateway_leases
 from kvraft.node.core import Proposer
 from kvraft.storage.interfaces import StateReader
 
@@ -78,19 +80,23 @@ class Expiry:
         if now_ms < self._grace_until_ms and replica.machine.shards is not None:
             due_leases = _without_grace(replica.state, islice(due_leases, LEASES_AT_ONCE_MAX))
         ended = list(islice(due_leases, CANDIDATES_MAX))
+        gateways = []
+        if now_ms >= self._grace_until_ms:
+            gateways = list(islice(gateway_leases.due(replica.state, clock_ms), CANDIDATES_MAX))
         idle = self._idle_clients(replica.state, now_ms, clock_ms)
         user_data = (
             due.exists(replica.machine.reader(replica.state), clock_ms)
             or keyed_answers.has_forgettable(replica.state, clock_ms)
             or shard_answers.has_forgettable(replica.state, clock_ms)
         )
-        tells = leaps and any(True for _ in leases.scan(replica.state, 0))
-        if not (ended or idle or user_data or tells or answers_before):
+        tells = leaps and _has_leases(replica.state)
+        if not (ended or gateways or idle or user_data or tells or answers_before):
             return
         command = command_pb2.Command(
             expire={
                 "term": replica.state.applied.term,  # the leader's own, as it knows all
                 "lease_ids": ended,
+                "gateway_lease_ids": gateways,
                 "client_ids": idle,
                 "user_data": user_data,
                 "answers_before": answers_before,
@@ -121,6 +127,10 @@ class Expiry:
         self._is_proposed = False
         if isinstance(answer, Answer):
             self.due_ms = 0
+
+
+def _has_leases(state: StateReader) -> bool:
+    return any(leases.scan(state, 0)) or any(gateway_leases.due(state, leases.END_OF_TIME_MS))
 
 
 def _without_grace(state: StateReader, lease_ids: Iterator[int]) -> Iterator[int]:

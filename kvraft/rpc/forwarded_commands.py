@@ -222,7 +222,8 @@ def _check_ttl(ttl_ms: int) -> None:
 
 def _check_expire(expire: command_pb2.ExpireCommand, term: Term) -> None:
     """Checks the command of a leader that is one no longer, and which does nothing any more."""
-    if expire.term >= term or max(len(expire.lease_ids), len(expire.client_ids)) > CANDIDATES_MAX:
+    candidates = (expire.lease_ids, expire.gateway_lease_ids, expire.client_ids)
+    if expire.term >= term or max(map(len, candidates)) > CANDIDATES_MAX:
         raise invalid(
             "expire", f"must be from a term before {term} (found {expire.term}) and within the size limit"
         )

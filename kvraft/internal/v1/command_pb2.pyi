@@ -121,18 +121,20 @@ class RevokeLeaseCommand(_message.Message):
     def __init__(self, lease_id: _Optional[int] = ...) -> None: ...
 
 class ExpireCommand(_message.Message):
-    __slots__ = ("term", "lease_ids", "client_ids", "user_data", "answers_before")
+    __slots__ = ("term", "lease_ids", "client_ids", "user_data", "answers_before", "gateway_lease_ids")
     TERM_FIELD_NUMBER: _ClassVar[int]
     LEASE_IDS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_IDS_FIELD_NUMBER: _ClassVar[int]
     USER_DATA_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    GATEWAY_LEASE_IDS_FIELD_NUMBER: _ClassVar[int]
     term: int
     lease_ids: _containers.RepeatedScalarFieldContainer[int]
     client_ids: _containers.RepeatedScalarFieldContainer[int]
     user_data: bool
     answers_before: int
-    def __init__(self, term: _Optional[int] = ..., lease_ids: _Optional[_Iterable[int]] = ..., client_ids: _Optional[_Iterable[int]] = ..., user_data: _Optional[bool] = ..., answers_before: _Optional[int] = ...) -> None: ...
+    gateway_lease_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, term: _Optional[int] = ..., lease_ids: _Optional[_Iterable[int]] = ..., client_ids: _Optional[_Iterable[int]] = ..., user_data: _Optional[bool] = ..., answers_before: _Optional[int] = ..., gateway_lease_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PutCommand(_message.Message):
     __slots__ = ("key", "value", "return_previous", "lease_id")

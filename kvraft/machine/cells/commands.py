@@ -8,13 +8,14 @@ from itertools import islice
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand, OutboxEntry
-from kvraft.machine import keys, shards
+from kvraft.machine import keys, lease_commands, shards
 from kvraft.machine.cells import copies, directory, earlier_keys, inbox, moves, residue, routing
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit
 from kvraft.machine.users.core import outbox
+from kvraft.machine.users.core.keys import BY_LEASE
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.admin_pb2 import AuditEntry
@@ -101,8 +102,12 @@ def _join(space: UserSpace, row: CellRow) -> Failed | None:
 
 
 def _end_sessions(space: UserSpace, command: EndSessionsCommand) -> None:
-    found = (device for lease_id in command.lease_ids for device in sessions.of_lease(space.state, lease_id))
-    for device in list(islice(found, SESSIONS_AT_ONCE_MAX)):
+    found = (
+        device
+        for lease_id in command.lease_ids
+        for device in sessions.indexed(space.state, BY_LEASE, lease_id)
+    )
+    for device in list(islice(found, min(SESSIONS_AT_ONCE_MAX, lease_commands.sessions_at_once(space)))):
         session = sessions.find(space.state, *device)
         if session is not None and session.epoch <= command.through_revision:
             sessions.end(space, *device, SessionEnd.EXPIRED)

@@ -29,8 +29,8 @@ def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes |
             space.put(index_key, value, None)
     elif previous is not None:
         space.delete(row_key, previous)
-    if row_key.startswith(shards.OWNERS) and row_key[_KIND_AT] == keys.RowKind.LEASE_SESSION:
-        _index_lease(space, keys.session_of_lease_row(row_key)[0], keys.slot_of_row(row_key))
+    if row_key.startswith(shards.OWNERS) and (index := keys.SESSION_INDEXES.get(row_key[_KIND_AT])):
+        _index_lease(space, index, keys.session_of_lease_row(row_key)[0], keys.slot_of_row(row_key))
     if _is_media_file(row_key):
         for sign, each in ((-1, previous), (1, row)):
             if each is not None:
@@ -77,9 +77,9 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
     return []
 
 
-def _index_lease(space: UserSpace, lease_id: int, slot: int) -> None:
-    index_key = keys.lease_slot_key(lease_id, slot)
-    has_sessions = next(space.state.scan(*keys.lease_session_range(slot, lease_id)), None) is not None
+def _index_lease(space: UserSpace, index: keys.SessionIndex, lease_id: int, slot: int) -> None:
+    index_key = index.slot_key(lease_id, slot)
+    has_sessions = next(space.state.scan(*index.session_range(slot, lease_id)), None) is not None
     if has_sessions and space.get(index_key) is None:
         space.put(index_key, keys.NO_ROW, None)
     elif not has_sessions and space.get(index_key) is not None:

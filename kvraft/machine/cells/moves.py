@@ -25,6 +25,7 @@ from kvraft.machine.cells.directory import refused, shards_of
 from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies
 from kvraft.machine.work import PAGE_BYTES
@@ -118,6 +119,11 @@ def _end(space: UserSpace, row: MoveRow, status: int) -> str:
     _set_status(space, row.move, status)
     space.delete(_key(row.move), space.get(_key(row.move)) or b"")
     return ""
+
+
+def _serve(space: UserSpace, row: MoveRow) -> str:
+    gateway_leases.adopt(space, shards_of(row.move))  # expiry skips the sessions of unserved shards
+    return _end(space, row, shards.OWNED)
 
 
 def _begin(space: UserSpace, command: ShardCommand) -> str:
@@ -232,7 +238,7 @@ def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     floor = space.get(shards.SEQUENCE_FLOOR)
     if row.seal.sequence_floor > int.from_bytes(floor or b""):
         space.put(shards.SEQUENCE_FLOOR, row.seal.sequence_floor.to_bytes(8), floor)
-    return _end(space, row, shards.OWNED)
+    return _serve(space, row)
 
 
 def _give_up(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
@@ -240,7 +246,7 @@ def _give_up(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
 
 
 def _resume(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
-    return _end(space, row, shards.OWNED)
+    return _serve(space, row)
 
 
 def _sweep(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:

@@ -55,7 +55,8 @@ class StateCheck(Report):
         yield from self._owned()
         yield from queue_check.check_shared_bodies(self, shards.incomplete_rows(unfiltered))
         self.progress = 0.95
-        yield from account_check.check_lease_slots(self)
+        for index in keys.SESSION_INDEXES.values():
+            yield from account_check.check_lease_slots(self, index)
         yield from self._readable(keys.SENT, deduplication.check_row, "deduplication records")
         yield from queue_check.check_due_index(self)
         yield from self._timers()
@@ -77,8 +78,8 @@ class StateCheck(Report):
                 self._media.link(row_key, row)
             elif kind is keys.RowKind.BODY:
                 queue_check.check_body(self, row_key, row)
-            elif kind is keys.RowKind.LEASE_SESSION:
-                account_check.check_lease_session(self, row_key)
+            elif kind in keys.SESSION_INDEXES:
+                account_check.check_lease_session(self, keys.SESSION_INDEXES[kind], row_key)
             else:
                 if owner is None or not row_key.startswith(prefix):
                     self._finish(owner)

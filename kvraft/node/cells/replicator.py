@@ -150,19 +150,19 @@ class LeaseWatch:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._start = keys.LEASE_SLOTS[0]
+        self._start = keys.BY_LEASE.slots[0]
 
     async def poll(self) -> bool:
         """Checks the next leases. Returns whether any had ended. Raises RequestError."""
         host, lease_ids = self._host, list[int]()
         state, revision = shards.served(host.state), host.revision
         while len(lease_ids) < LEASES_MAX and (
-            found := next(state.scan(self._start, keys.LEASE_SLOTS[1]), None)
+            found := next(state.scan(self._start, keys.BY_LEASE.slots[1]), None)
         ):
             lease_ids.append(keys.slot_of_lease_row(found[0])[0])
-            self._start = keys.lease_slot_range(lease_ids[-1])[1]
+            self._start = keys.BY_LEASE.slot_range(lease_ids[-1])[1]
         if len(lease_ids) < LEASES_MAX:
-            self._start = keys.LEASE_SLOTS[0]
+            self._start = keys.BY_LEASE.slots[0]
         if not lease_ids:
             return False
         response = await host.read_rows(0, ReadRowsRequest(keys=map(machine_keys.lease_key, lease_ids)))

@@ -61,7 +61,7 @@ POLLS: dict[str, tuple[Callable[[int], bytes], Callable[[StateReader], object]]]
         lambda state: list(outbox.waiting(state)),
     ),
     "leases": (
-        lambda number: keys.lease_slot_key(7, number),
+        lambda number: keys.BY_LEASE.slot_key(7, number),
         lambda state: list(sessions.of_lease(state, 7)),
     ),
 }

@@ -44,6 +44,8 @@ type UserDataCommand struct {
 	//	*UserDataCommand_RevokeSessions
 	//	*UserDataCommand_UploadPrekeys
 	//	*UserDataCommand_TakePrekeys
+	//	*UserDataCommand_ConnectDevice
+	//	*UserDataCommand_RenewGatewayLease
 	//	*UserDataCommand_UpdateContact
 	//	*UserDataCommand_BatchUpdateContacts
 	//	*UserDataCommand_DeleteContact
@@ -187,6 +189,24 @@ func (x *UserDataCommand) GetTakePrekeys() *TakePrekeysRequest {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_TakePrekeys); ok {
 			return x.TakePrekeys
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetConnectDevice() *ConnectDeviceCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ConnectDevice); ok {
+			return x.ConnectDevice
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetRenewGatewayLease() *RenewGatewayLeaseCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_RenewGatewayLease); ok {
+			return x.RenewGatewayLease
 		}
 	}
 	return nil
@@ -618,6 +638,16 @@ type UserDataCommand_TakePrekeys struct {
 	TakePrekeys *TakePrekeysRequest `protobuf:"bytes,7,opt,name=take_prekeys,json=takePrekeys,proto3,oneof"`
 }
 
+type UserDataCommand_ConnectDevice struct {
+	// Internal: opens a session on a gateway lease.
+	ConnectDevice *ConnectDeviceCommand `protobuf:"bytes,8,opt,name=connect_device,json=connectDevice,proto3,oneof"`
+}
+
+type UserDataCommand_RenewGatewayLease struct {
+	// Internal: renews a gateway lease in one cell.
+	RenewGatewayLease *RenewGatewayLeaseCommand `protobuf:"bytes,9,opt,name=renew_gateway_lease,json=renewGatewayLease,proto3,oneof"`
+}
+
 type UserDataCommand_UpdateContact struct {
 	// Runs ContactService.UpdateContact.
 	UpdateContact *UpdateContactRequest `protobuf:"bytes,10,opt,name=update_contact,json=updateContact,proto3,oneof"`
@@ -847,6 +877,10 @@ func (*UserDataCommand_UploadPrekeys) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_TakePrekeys) isUserDataCommand_Command() {}
 
+func (*UserDataCommand_ConnectDevice) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_RenewGatewayLease) isUserDataCommand_Command() {}
+
 func (*UserDataCommand_UpdateContact) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_BatchUpdateContacts) isUserDataCommand_Command() {}
@@ -933,6 +967,161 @@ func (*UserDataCommand_BindMediaStore) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_ForgetMedia) isUserDataCommand_Command() {}
 
+// Internal: opens a session on a gateway lease, and creates or renews that lease in the user's cell.
+type ConnectDeviceCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// ID of the device.
+	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	// Display name of the device if this command registers it, at most 64 bytes.
+	Label string `protobuf:"bytes,3,opt,name=label,proto3" json:"label,omitempty"`
+	// Opaque application data, at most 1,024 bytes.
+	Info []byte `protobuf:"bytes,4,opt,name=info,proto3" json:"info,omitempty"`
+	// ID of the gateway lease.
+	LeaseId uint64 `protobuf:"varint,5,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	// Address of the gateway, at most 255 bytes.
+	GatewayAddress string `protobuf:"bytes,6,opt,name=gateway_address,json=gatewayAddress,proto3" json:"gateway_address,omitempty"`
+	// Whether to register the device if it does not exist.
+	MayRegister bool `protobuf:"varint,7,opt,name=may_register,json=mayRegister,proto3" json:"may_register,omitempty"`
+	// Whether to replace an open session.
+	TakeOver      bool `protobuf:"varint,8,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConnectDeviceCommand) Reset() {
+	*x = ConnectDeviceCommand{}
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConnectDeviceCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConnectDeviceCommand) ProtoMessage() {}
+
+func (x *ConnectDeviceCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConnectDeviceCommand.ProtoReflect.Descriptor instead.
+func (*ConnectDeviceCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ConnectDeviceCommand) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *ConnectDeviceCommand) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+func (x *ConnectDeviceCommand) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *ConnectDeviceCommand) GetInfo() []byte {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
+func (x *ConnectDeviceCommand) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
+func (x *ConnectDeviceCommand) GetGatewayAddress() string {
+	if x != nil {
+		return x.GatewayAddress
+	}
+	return ""
+}
+
+func (x *ConnectDeviceCommand) GetMayRegister() bool {
+	if x != nil {
+		return x.MayRegister
+	}
+	return false
+}
+
+func (x *ConnectDeviceCommand) GetTakeOver() bool {
+	if x != nil {
+		return x.TakeOver
+	}
+	return false
+}
+
+// Internal: renews a gateway lease in the cell that applies this command.
+type RenewGatewayLeaseCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the gateway lease.
+	LeaseId       uint64 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewGatewayLeaseCommand) Reset() {
+	*x = RenewGatewayLeaseCommand{}
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewGatewayLeaseCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewGatewayLeaseCommand) ProtoMessage() {}
+
+func (x *RenewGatewayLeaseCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewGatewayLeaseCommand.ProtoReflect.Descriptor instead.
+func (*RenewGatewayLeaseCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RenewGatewayLeaseCommand) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
 // Internal: records that a receiver disconnected with an unacknowledged message. This counts as a
 // failed attempt only if the message is the oldest in its queue.
 type FailDeliveryCommand struct {
@@ -951,7 +1140,7 @@ type FailDeliveryCommand struct {
 
 func (x *FailDeliveryCommand) Reset() {
 	*x = FailDeliveryCommand{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[1]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -963,7 +1152,7 @@ func (x *FailDeliveryCommand) String() string {
 func (*FailDeliveryCommand) ProtoMessage() {}
 
 func (x *FailDeliveryCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[1]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -976,7 +1165,7 @@ func (x *FailDeliveryCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailDeliveryCommand.ProtoReflect.Descriptor instead.
 func (*FailDeliveryCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{1}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *FailDeliveryCommand) GetUserId() string {
@@ -1020,7 +1209,7 @@ type RecordExportCommand struct {
 
 func (x *RecordExportCommand) Reset() {
 	*x = RecordExportCommand{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[2]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1221,7 @@ func (x *RecordExportCommand) String() string {
 func (*RecordExportCommand) ProtoMessage() {}
 
 func (x *RecordExportCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[2]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1234,7 @@ func (x *RecordExportCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordExportCommand.ProtoReflect.Descriptor instead.
 func (*RecordExportCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RecordExportCommand) GetUserId() string {
@@ -1073,7 +1262,7 @@ type RecordOperationCommand struct {
 
 func (x *RecordOperationCommand) Reset() {
 	*x = RecordOperationCommand{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[3]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1274,7 @@ func (x *RecordOperationCommand) String() string {
 func (*RecordOperationCommand) ProtoMessage() {}
 
 func (x *RecordOperationCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[3]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1287,7 @@ func (x *RecordOperationCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOperationCommand.ProtoReflect.Descriptor instead.
 func (*RecordOperationCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RecordOperationCommand) GetSubject() string {
@@ -1123,6 +1312,8 @@ type UserDataResponse struct {
 	//	*UserDataResponse_RevokeSessions
 	//	*UserDataResponse_UploadPrekeys
 	//	*UserDataResponse_TakePrekeys
+	//	*UserDataResponse_ConnectDevice
+	//	*UserDataResponse_RenewGatewayLease
 	//	*UserDataResponse_UpdateContact
 	//	*UserDataResponse_BatchUpdateContacts
 	//	*UserDataResponse_DeleteContact
@@ -1173,7 +1364,7 @@ type UserDataResponse struct {
 
 func (x *UserDataResponse) Reset() {
 	*x = UserDataResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[4]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1376,7 @@ func (x *UserDataResponse) String() string {
 func (*UserDataResponse) ProtoMessage() {}
 
 func (x *UserDataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[4]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1389,7 @@ func (x *UserDataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserDataResponse.ProtoReflect.Descriptor instead.
 func (*UserDataResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UserDataResponse) GetResponse() isUserDataResponse_Response {
@@ -1266,6 +1457,24 @@ func (x *UserDataResponse) GetTakePrekeys() *TakePrekeysResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_TakePrekeys); ok {
 			return x.TakePrekeys
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetConnectDevice() *ConnectDeviceResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ConnectDevice); ok {
+			return x.ConnectDevice
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetRenewGatewayLease() *RenewGatewayLeaseResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_RenewGatewayLease); ok {
+			return x.RenewGatewayLease
 		}
 	}
 	return nil
@@ -1697,6 +1906,16 @@ type UserDataResponse_TakePrekeys struct {
 	TakePrekeys *TakePrekeysResponse `protobuf:"bytes,7,opt,name=take_prekeys,json=takePrekeys,proto3,oneof"`
 }
 
+type UserDataResponse_ConnectDevice struct {
+	// Internal: result of ConnectDeviceCommand.
+	ConnectDevice *ConnectDeviceResponse `protobuf:"bytes,8,opt,name=connect_device,json=connectDevice,proto3,oneof"`
+}
+
+type UserDataResponse_RenewGatewayLease struct {
+	// Internal: result of RenewGatewayLeaseCommand.
+	RenewGatewayLease *RenewGatewayLeaseResponse `protobuf:"bytes,9,opt,name=renew_gateway_lease,json=renewGatewayLease,proto3,oneof"`
+}
+
 type UserDataResponse_UpdateContact struct {
 	// Result of ContactService.UpdateContact.
 	UpdateContact *UpdateContactResponse `protobuf:"bytes,10,opt,name=update_contact,json=updateContact,proto3,oneof"`
@@ -1927,6 +2146,10 @@ func (*UserDataResponse_UploadPrekeys) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_TakePrekeys) isUserDataResponse_Response() {}
 
+func (*UserDataResponse_ConnectDevice) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_RenewGatewayLease) isUserDataResponse_Response() {}
+
 func (*UserDataResponse_UpdateContact) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_BatchUpdateContacts) isUserDataResponse_Response() {}
@@ -2013,6 +2236,98 @@ func (*UserDataResponse_BindMediaStore) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_ForgetMedia) isUserDataResponse_Response() {}
 
+// Internal: result of ConnectDeviceCommand.
+type ConnectDeviceResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The new session.
+	Session       *Session `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConnectDeviceResponse) Reset() {
+	*x = ConnectDeviceResponse{}
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConnectDeviceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConnectDeviceResponse) ProtoMessage() {}
+
+func (x *ConnectDeviceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConnectDeviceResponse.ProtoReflect.Descriptor instead.
+func (*ConnectDeviceResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ConnectDeviceResponse) GetSession() *Session {
+	if x != nil {
+		return x.Session
+	}
+	return nil
+}
+
+// Internal: result of RenewGatewayLeaseCommand.
+type RenewGatewayLeaseResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the cell had the lease.
+	Renewed       bool `protobuf:"varint,1,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewGatewayLeaseResponse) Reset() {
+	*x = RenewGatewayLeaseResponse{}
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewGatewayLeaseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewGatewayLeaseResponse) ProtoMessage() {}
+
+func (x *RenewGatewayLeaseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewGatewayLeaseResponse.ProtoReflect.Descriptor instead.
+func (*RenewGatewayLeaseResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RenewGatewayLeaseResponse) GetRenewed() bool {
+	if x != nil {
+		return x.Renewed
+	}
+	return false
+}
+
 // Internal: result of FailDeliveryCommand.
 type FailDeliveryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2024,7 +2339,7 @@ type FailDeliveryResponse struct {
 
 func (x *FailDeliveryResponse) Reset() {
 	*x = FailDeliveryResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2351,7 @@ func (x *FailDeliveryResponse) String() string {
 func (*FailDeliveryResponse) ProtoMessage() {}
 
 func (x *FailDeliveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2364,7 @@ func (x *FailDeliveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailDeliveryResponse.ProtoReflect.Descriptor instead.
 func (*FailDeliveryResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FailDeliveryResponse) GetDead() bool {
@@ -2068,7 +2383,7 @@ type RecordExportResponse struct {
 
 func (x *RecordExportResponse) Reset() {
 	*x = RecordExportResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2395,7 @@ func (x *RecordExportResponse) String() string {
 func (*RecordExportResponse) ProtoMessage() {}
 
 func (x *RecordExportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2408,7 @@ func (x *RecordExportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordExportResponse.ProtoReflect.Descriptor instead.
 func (*RecordExportResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{10}
 }
 
 // Internal: empty result of RecordOperationCommand.
@@ -2105,7 +2420,7 @@ type RecordOperationResponse struct {
 
 func (x *RecordOperationResponse) Reset() {
 	*x = RecordOperationResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2117,7 +2432,7 @@ func (x *RecordOperationResponse) String() string {
 func (*RecordOperationResponse) ProtoMessage() {}
 
 func (x *RecordOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2130,14 +2445,14 @@ func (x *RecordOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOperationResponse.ProtoReflect.Descriptor instead.
 func (*RecordOperationResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{11}
 }
 
 var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x98\x1e\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xdc\x1f\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2145,7 +2460,10 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rclose_session\x18\x04 \x01(\v2\x1e.kvraft.v1.CloseSessionRequestH\x00R\fcloseSession\x12K\n" +
 	"\x0frevoke_sessions\x18\x05 \x01(\v2 .kvraft.v1.RevokeSessionsRequestH\x00R\x0erevokeSessions\x12H\n" +
 	"\x0eupload_prekeys\x18\x06 \x01(\v2\x1f.kvraft.v1.UploadPrekeysRequestH\x00R\ruploadPrekeys\x12B\n" +
-	"\ftake_prekeys\x18\a \x01(\v2\x1d.kvraft.v1.TakePrekeysRequestH\x00R\vtakePrekeys\x12H\n" +
+	"\ftake_prekeys\x18\a \x01(\v2\x1d.kvraft.v1.TakePrekeysRequestH\x00R\vtakePrekeys\x12]\n" +
+	"\x0econnect_device\x18\b \x01(\v2\x1f.kvraft.v1.ConnectDeviceCommandB\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x04 \x01(\x03H\x00R\rconnectDevice\x12c\n" +
+	"\x13renew_gateway_lease\x18\t \x01(\v2#.kvraft.v1.RenewGatewayLeaseCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x03H\x00R\x11renewGatewayLease\x12H\n" +
 	"\x0eupdate_contact\x18\n" +
 	" \x01(\v2\x1f.kvraft.v1.UpdateContactRequestH\x00R\rupdateContact\x12[\n" +
 	"\x15batch_update_contacts\x18\v \x01(\v2%.kvraft.v1.BatchUpdateContactsRequestH\x00R\x13batchUpdateContacts\x12H\n" +
@@ -2201,7 +2519,18 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x04 \x02(\x02H\x00R\fupdateUpload\x12Z\n" +
 	"\x10bind_media_store\x18I \x01(\v2 .kvraft.v1.BindMediaStoreCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\x0ebindMediaStore\x12P\n" +
 	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\vforgetMediaB\t\n" +
-	"\acommand\"|\n" +
+	"\acommand\"\xa1\x02\n" +
+	"\x14ConnectDeviceCommand\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x1a\n" +
+	"\x05label\x18\x03 \x01(\tB\x04\xb0\xbb\x18@R\x05label\x12\x19\n" +
+	"\x04info\x18\x04 \x01(\fB\x05\xb0\xbb\x18\x80\bR\x04info\x12,\n" +
+	"\blease_id\x18\x05 \x01(\x04B\x11ʻ\x18\rmust not be 0R\aleaseId\x12.\n" +
+	"\x0fgateway_address\x18\x06 \x01(\tB\x05\xb0\xbb\x18\xff\x01R\x0egatewayAddress\x12!\n" +
+	"\fmay_register\x18\a \x01(\bR\vmayRegister\x12\x1b\n" +
+	"\ttake_over\x18\b \x01(\bR\btakeOver\"H\n" +
+	"\x18RenewGatewayLeaseCommand\x12,\n" +
+	"\blease_id\x18\x01 \x01(\x04B\x11ʻ\x18\rmust not be 0R\aleaseId\"|\n" +
 	"\x13FailDeliveryCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x10\n" +
@@ -2211,7 +2540,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xd4\x1d\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xf7\x1e\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2220,6 +2549,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0frevoke_sessions\x18\x05 \x01(\v2!.kvraft.v1.RevokeSessionsResponseH\x00R\x0erevokeSessions\x12I\n" +
 	"\x0eupload_prekeys\x18\x06 \x01(\v2 .kvraft.v1.UploadPrekeysResponseH\x00R\ruploadPrekeys\x12C\n" +
 	"\ftake_prekeys\x18\a \x01(\v2\x1e.kvraft.v1.TakePrekeysResponseH\x00R\vtakePrekeys\x12I\n" +
+	"\x0econnect_device\x18\b \x01(\v2 .kvraft.v1.ConnectDeviceResponseH\x00R\rconnectDevice\x12V\n" +
+	"\x13renew_gateway_lease\x18\t \x01(\v2$.kvraft.v1.RenewGatewayLeaseResponseH\x00R\x11renewGatewayLease\x12I\n" +
 	"\x0eupdate_contact\x18\n" +
 	" \x01(\v2 .kvraft.v1.UpdateContactResponseH\x00R\rupdateContact\x12\\\n" +
 	"\x15batch_update_contacts\x18\v \x01(\v2&.kvraft.v1.BatchUpdateContactsResponseH\x00R\x13batchUpdateContacts\x12I\n" +
@@ -2271,7 +2602,11 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x10bind_media_store\x18I \x01(\v2!.kvraft.v1.BindMediaStoreResponseH\x00R\x0ebindMediaStore\x12C\n" +
 	"\fforget_media\x18J \x01(\v2\x1e.kvraft.v1.ForgetMediaResponseH\x00R\vforgetMediaB\n" +
 	"\n" +
-	"\bresponse\"*\n" +
+	"\bresponse\"E\n" +
+	"\x15ConnectDeviceResponse\x12,\n" +
+	"\asession\x18\x01 \x01(\v2\x12.kvraft.v1.SessionR\asession\"5\n" +
+	"\x19RenewGatewayLeaseResponse\x12\x18\n" +
+	"\arenewed\x18\x01 \x01(\bR\arenewed\"*\n" +
 	"\x14FailDeliveryResponse\x12\x12\n" +
 	"\x04dead\x18\x01 \x01(\bR\x04dead\"\x16\n" +
 	"\x14RecordExportResponse\"\x19\n" +
@@ -2290,217 +2625,227 @@ func file_kvraft_v1_user_data_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_user_data_proto_rawDescData
 }
 
-var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*UserDataCommand)(nil),                // 0: kvraft.v1.UserDataCommand
-	(*FailDeliveryCommand)(nil),            // 1: kvraft.v1.FailDeliveryCommand
-	(*RecordExportCommand)(nil),            // 2: kvraft.v1.RecordExportCommand
-	(*RecordOperationCommand)(nil),         // 3: kvraft.v1.RecordOperationCommand
-	(*UserDataResponse)(nil),               // 4: kvraft.v1.UserDataResponse
-	(*FailDeliveryResponse)(nil),           // 5: kvraft.v1.FailDeliveryResponse
-	(*RecordExportResponse)(nil),           // 6: kvraft.v1.RecordExportResponse
-	(*RecordOperationResponse)(nil),        // 7: kvraft.v1.RecordOperationResponse
-	(*RegisterDeviceRequest)(nil),          // 8: kvraft.v1.RegisterDeviceRequest
-	(*RemoveDeviceRequest)(nil),            // 9: kvraft.v1.RemoveDeviceRequest
-	(*OpenSessionRequest)(nil),             // 10: kvraft.v1.OpenSessionRequest
-	(*CloseSessionRequest)(nil),            // 11: kvraft.v1.CloseSessionRequest
-	(*RevokeSessionsRequest)(nil),          // 12: kvraft.v1.RevokeSessionsRequest
-	(*UploadPrekeysRequest)(nil),           // 13: kvraft.v1.UploadPrekeysRequest
-	(*TakePrekeysRequest)(nil),             // 14: kvraft.v1.TakePrekeysRequest
-	(*UpdateContactRequest)(nil),           // 15: kvraft.v1.UpdateContactRequest
-	(*BatchUpdateContactsRequest)(nil),     // 16: kvraft.v1.BatchUpdateContactsRequest
-	(*DeleteContactRequest)(nil),           // 17: kvraft.v1.DeleteContactRequest
-	(*BlockUserRequest)(nil),               // 18: kvraft.v1.BlockUserRequest
-	(*UnblockUserRequest)(nil),             // 19: kvraft.v1.UnblockUserRequest
-	(*CreateGroupRequest)(nil),             // 20: kvraft.v1.CreateGroupRequest
-	(*UpdateGroupRequest)(nil),             // 21: kvraft.v1.UpdateGroupRequest
-	(*DeleteGroupRequest)(nil),             // 22: kvraft.v1.DeleteGroupRequest
-	(*AddGroupMembersRequest)(nil),         // 23: kvraft.v1.AddGroupMembersRequest
-	(*RemoveGroupMembersRequest)(nil),      // 24: kvraft.v1.RemoveGroupMembersRequest
-	(*SetGroupMemberRoleRequest)(nil),      // 25: kvraft.v1.SetGroupMemberRoleRequest
-	(*SendMessageRequest)(nil),             // 26: kvraft.v1.SendMessageRequest
-	(*AcknowledgeMessagesRequest)(nil),     // 27: kvraft.v1.AcknowledgeMessagesRequest
-	(*PurgeQueueRequest)(nil),              // 28: kvraft.v1.PurgeQueueRequest
-	(*RedriveDeadLettersRequest)(nil),      // 29: kvraft.v1.RedriveDeadLettersRequest
-	(*DeleteDeadLettersRequest)(nil),       // 30: kvraft.v1.DeleteDeadLettersRequest
-	(*EraseUserRequest)(nil),               // 31: kvraft.v1.EraseUserRequest
-	(*UpdateRoleRequest)(nil),              // 32: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),              // 33: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),         // 34: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),         // 35: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),             // 36: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),             // 37: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),              // 38: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),             // 39: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),            // 40: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),            // 41: kvraft.v1.DeleteIssuerRequest
-	(*UpdateUserSettingsRequest)(nil),      // 42: kvraft.v1.UpdateUserSettingsRequest
-	(*EditMessageRequest)(nil),             // 43: kvraft.v1.EditMessageRequest
-	(*DeleteMessageRequest)(nil),           // 44: kvraft.v1.DeleteMessageRequest
-	(*MarkReadRequest)(nil),                // 45: kvraft.v1.MarkReadRequest
-	(*SetPushTokenRequest)(nil),            // 46: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),         // 47: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),        // 48: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),  // 49: kvraft.v1.AcknowledgePushEntriesRequest
-	(*DeleteMediaRequest)(nil),             // 50: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),            // 51: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),            // 52: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),          // 53: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),             // 54: kvraft.v1.ForgetMediaCommand
-	(*RegisterDeviceResponse)(nil),         // 55: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),           // 56: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),            // 57: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),           // 58: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),         // 59: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),          // 60: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),            // 61: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),          // 62: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),    // 63: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),          // 64: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),              // 65: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),            // 66: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),            // 67: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),            // 68: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),            // 69: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),        // 70: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),     // 71: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),     // 72: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),            // 73: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),    // 74: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),             // 75: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),     // 76: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),      // 77: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),              // 78: kvraft.v1.EraseUserResponse
-	(*UpdateRoleResponse)(nil),             // 79: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),             // 80: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),        // 81: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),        // 82: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),            // 83: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),            // 84: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),             // 85: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),            // 86: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),           // 87: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),           // 88: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),     // 89: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),            // 90: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),          // 91: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),               // 92: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),           // 93: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),        // 94: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),       // 95: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil), // 96: kvraft.v1.AcknowledgePushEntriesResponse
-	(*DeleteMediaResponse)(nil),            // 97: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),           // 98: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),           // 99: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),         // 100: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),            // 101: kvraft.v1.ForgetMediaResponse
+	(*ConnectDeviceCommand)(nil),           // 1: kvraft.v1.ConnectDeviceCommand
+	(*RenewGatewayLeaseCommand)(nil),       // 2: kvraft.v1.RenewGatewayLeaseCommand
+	(*FailDeliveryCommand)(nil),            // 3: kvraft.v1.FailDeliveryCommand
+	(*RecordExportCommand)(nil),            // 4: kvraft.v1.RecordExportCommand
+	(*RecordOperationCommand)(nil),         // 5: kvraft.v1.RecordOperationCommand
+	(*UserDataResponse)(nil),               // 6: kvraft.v1.UserDataResponse
+	(*ConnectDeviceResponse)(nil),          // 7: kvraft.v1.ConnectDeviceResponse
+	(*RenewGatewayLeaseResponse)(nil),      // 8: kvraft.v1.RenewGatewayLeaseResponse
+	(*FailDeliveryResponse)(nil),           // 9: kvraft.v1.FailDeliveryResponse
+	(*RecordExportResponse)(nil),           // 10: kvraft.v1.RecordExportResponse
+	(*RecordOperationResponse)(nil),        // 11: kvraft.v1.RecordOperationResponse
+	(*RegisterDeviceRequest)(nil),          // 12: kvraft.v1.RegisterDeviceRequest
+	(*RemoveDeviceRequest)(nil),            // 13: kvraft.v1.RemoveDeviceRequest
+	(*OpenSessionRequest)(nil),             // 14: kvraft.v1.OpenSessionRequest
+	(*CloseSessionRequest)(nil),            // 15: kvraft.v1.CloseSessionRequest
+	(*RevokeSessionsRequest)(nil),          // 16: kvraft.v1.RevokeSessionsRequest
+	(*UploadPrekeysRequest)(nil),           // 17: kvraft.v1.UploadPrekeysRequest
+	(*TakePrekeysRequest)(nil),             // 18: kvraft.v1.TakePrekeysRequest
+	(*UpdateContactRequest)(nil),           // 19: kvraft.v1.UpdateContactRequest
+	(*BatchUpdateContactsRequest)(nil),     // 20: kvraft.v1.BatchUpdateContactsRequest
+	(*DeleteContactRequest)(nil),           // 21: kvraft.v1.DeleteContactRequest
+	(*BlockUserRequest)(nil),               // 22: kvraft.v1.BlockUserRequest
+	(*UnblockUserRequest)(nil),             // 23: kvraft.v1.UnblockUserRequest
+	(*CreateGroupRequest)(nil),             // 24: kvraft.v1.CreateGroupRequest
+	(*UpdateGroupRequest)(nil),             // 25: kvraft.v1.UpdateGroupRequest
+	(*DeleteGroupRequest)(nil),             // 26: kvraft.v1.DeleteGroupRequest
+	(*AddGroupMembersRequest)(nil),         // 27: kvraft.v1.AddGroupMembersRequest
+	(*RemoveGroupMembersRequest)(nil),      // 28: kvraft.v1.RemoveGroupMembersRequest
+	(*SetGroupMemberRoleRequest)(nil),      // 29: kvraft.v1.SetGroupMemberRoleRequest
+	(*SendMessageRequest)(nil),             // 30: kvraft.v1.SendMessageRequest
+	(*AcknowledgeMessagesRequest)(nil),     // 31: kvraft.v1.AcknowledgeMessagesRequest
+	(*PurgeQueueRequest)(nil),              // 32: kvraft.v1.PurgeQueueRequest
+	(*RedriveDeadLettersRequest)(nil),      // 33: kvraft.v1.RedriveDeadLettersRequest
+	(*DeleteDeadLettersRequest)(nil),       // 34: kvraft.v1.DeleteDeadLettersRequest
+	(*EraseUserRequest)(nil),               // 35: kvraft.v1.EraseUserRequest
+	(*UpdateRoleRequest)(nil),              // 36: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),              // 37: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),         // 38: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),         // 39: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),             // 40: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),             // 41: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),              // 42: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),             // 43: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),            // 44: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),            // 45: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),      // 46: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),             // 47: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),           // 48: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                // 49: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),            // 50: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),         // 51: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),        // 52: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),  // 53: kvraft.v1.AcknowledgePushEntriesRequest
+	(*DeleteMediaRequest)(nil),             // 54: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),            // 55: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),            // 56: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),          // 57: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),             // 58: kvraft.v1.ForgetMediaCommand
+	(*RegisterDeviceResponse)(nil),         // 59: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),           // 60: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),            // 61: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),           // 62: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),         // 63: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),          // 64: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),            // 65: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),          // 66: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),    // 67: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),          // 68: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),              // 69: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),            // 70: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),            // 71: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),            // 72: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),            // 73: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),        // 74: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),     // 75: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),     // 76: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),            // 77: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),    // 78: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),             // 79: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),     // 80: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),      // 81: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),              // 82: kvraft.v1.EraseUserResponse
+	(*UpdateRoleResponse)(nil),             // 83: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),             // 84: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),        // 85: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),        // 86: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),            // 87: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),            // 88: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),             // 89: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),            // 90: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),           // 91: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),           // 92: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),     // 93: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),            // 94: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),          // 95: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),               // 96: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),           // 97: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),        // 98: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),       // 99: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil), // 100: kvraft.v1.AcknowledgePushEntriesResponse
+	(*DeleteMediaResponse)(nil),            // 101: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),           // 102: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),           // 103: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),         // 104: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),            // 105: kvraft.v1.ForgetMediaResponse
+	(*Session)(nil),                        // 106: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
-	8,   // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
-	9,   // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
-	10,  // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
-	11,  // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
-	12,  // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
-	13,  // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
-	14,  // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
-	15,  // 7: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
-	16,  // 8: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
-	17,  // 9: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
-	18,  // 10: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
-	19,  // 11: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
-	20,  // 12: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
-	21,  // 13: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
-	22,  // 14: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
-	23,  // 15: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
-	24,  // 16: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
-	25,  // 17: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
-	26,  // 18: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
-	27,  // 19: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
-	28,  // 20: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
-	29,  // 21: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
-	30,  // 22: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
-	1,   // 23: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
-	31,  // 24: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
-	2,   // 25: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
-	3,   // 26: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
-	32,  // 27: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
-	33,  // 28: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
-	34,  // 29: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
-	35,  // 30: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
-	36,  // 31: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
-	37,  // 32: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
-	38,  // 33: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
-	39,  // 34: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
-	40,  // 35: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
-	41,  // 36: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	42,  // 37: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
-	43,  // 38: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
-	44,  // 39: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
-	45,  // 40: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
-	46,  // 41: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
-	47,  // 42: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
-	48,  // 43: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
-	49,  // 44: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	50,  // 45: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	51,  // 46: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	52,  // 47: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	53,  // 48: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	54,  // 49: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	55,  // 50: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	56,  // 51: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	57,  // 52: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	58,  // 53: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	59,  // 54: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	60,  // 55: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	61,  // 56: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	62,  // 57: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	63,  // 58: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	64,  // 59: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	65,  // 60: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	66,  // 61: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	67,  // 62: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	68,  // 63: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	69,  // 64: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	70,  // 65: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	71,  // 66: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	72,  // 67: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	73,  // 68: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	74,  // 69: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	75,  // 70: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	76,  // 71: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	77,  // 72: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	5,   // 73: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	78,  // 74: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	6,   // 75: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	7,   // 76: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	79,  // 77: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	80,  // 78: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	81,  // 79: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	82,  // 80: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	83,  // 81: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	84,  // 82: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	85,  // 83: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	86,  // 84: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	87,  // 85: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	88,  // 86: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	89,  // 87: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	90,  // 88: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	91,  // 89: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	92,  // 90: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	93,  // 91: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	94,  // 92: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	95,  // 93: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	96,  // 94: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	97,  // 95: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	98,  // 96: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	99,  // 97: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	100, // 98: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	101, // 99: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	100, // [100:100] is the sub-list for method output_type
-	100, // [100:100] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	12,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
+	13,  // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
+	14,  // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
+	15,  // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
+	16,  // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
+	17,  // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
+	18,  // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
+	1,   // 7: kvraft.v1.UserDataCommand.connect_device:type_name -> kvraft.v1.ConnectDeviceCommand
+	2,   // 8: kvraft.v1.UserDataCommand.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseCommand
+	19,  // 9: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
+	20,  // 10: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
+	21,  // 11: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
+	22,  // 12: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
+	23,  // 13: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
+	24,  // 14: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
+	25,  // 15: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
+	26,  // 16: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
+	27,  // 17: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
+	28,  // 18: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
+	29,  // 19: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
+	30,  // 20: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
+	31,  // 21: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
+	32,  // 22: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
+	33,  // 23: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
+	34,  // 24: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
+	3,   // 25: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
+	35,  // 26: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
+	4,   // 27: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
+	5,   // 28: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
+	36,  // 29: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
+	37,  // 30: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
+	38,  // 31: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
+	39,  // 32: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
+	40,  // 33: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
+	41,  // 34: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
+	42,  // 35: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
+	43,  // 36: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
+	44,  // 37: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
+	45,  // 38: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
+	46,  // 39: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	47,  // 40: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	48,  // 41: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	49,  // 42: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	50,  // 43: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	51,  // 44: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	52,  // 45: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	53,  // 46: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	54,  // 47: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	55,  // 48: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	56,  // 49: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	57,  // 50: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	58,  // 51: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	59,  // 52: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	60,  // 53: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	61,  // 54: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	62,  // 55: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	63,  // 56: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	64,  // 57: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	65,  // 58: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	7,   // 59: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResponse
+	8,   // 60: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	66,  // 61: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	67,  // 62: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	68,  // 63: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	69,  // 64: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	70,  // 65: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	71,  // 66: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	72,  // 67: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	73,  // 68: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	74,  // 69: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	75,  // 70: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	76,  // 71: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	77,  // 72: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	78,  // 73: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	79,  // 74: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	80,  // 75: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	81,  // 76: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	9,   // 77: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	82,  // 78: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	10,  // 79: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	11,  // 80: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	83,  // 81: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	84,  // 82: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	85,  // 83: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	86,  // 84: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	87,  // 85: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	88,  // 86: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	89,  // 87: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	90,  // 88: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	91,  // 89: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	92,  // 90: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	93,  // 91: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	94,  // 92: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	95,  // 93: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	96,  // 94: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	97,  // 95: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	98,  // 96: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	99,  // 97: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	100, // 98: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	101, // 99: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	102, // 100: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	103, // 101: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	104, // 102: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	105, // 103: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	106, // 104: kvraft.v1.ConnectDeviceResponse.session:type_name -> kvraft.v1.Session
+	105, // [105:105] is the sub-list for method output_type
+	105, // [105:105] is the sub-list for method input_type
+	105, // [105:105] is the sub-list for extension type_name
+	105, // [105:105] is the sub-list for extension extendee
+	0,   // [0:105] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -2525,6 +2870,8 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_RevokeSessions)(nil),
 		(*UserDataCommand_UploadPrekeys)(nil),
 		(*UserDataCommand_TakePrekeys)(nil),
+		(*UserDataCommand_ConnectDevice)(nil),
+		(*UserDataCommand_RenewGatewayLease)(nil),
 		(*UserDataCommand_UpdateContact)(nil),
 		(*UserDataCommand_BatchUpdateContacts)(nil),
 		(*UserDataCommand_DeleteContact)(nil),
@@ -2569,7 +2916,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_BindMediaStore)(nil),
 		(*UserDataCommand_ForgetMedia)(nil),
 	}
-	file_kvraft_v1_user_data_proto_msgTypes[4].OneofWrappers = []any{
+	file_kvraft_v1_user_data_proto_msgTypes[6].OneofWrappers = []any{
 		(*UserDataResponse_RegisterDevice)(nil),
 		(*UserDataResponse_RemoveDevice)(nil),
 		(*UserDataResponse_OpenSession)(nil),
@@ -2577,6 +2924,8 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_RevokeSessions)(nil),
 		(*UserDataResponse_UploadPrekeys)(nil),
 		(*UserDataResponse_TakePrekeys)(nil),
+		(*UserDataResponse_ConnectDevice)(nil),
+		(*UserDataResponse_RenewGatewayLease)(nil),
 		(*UserDataResponse_UpdateContact)(nil),
 		(*UserDataResponse_BatchUpdateContacts)(nil),
 		(*UserDataResponse_DeleteContact)(nil),
@@ -2627,7 +2976,7 @@ func file_kvraft_v1_user_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_user_data_proto_rawDesc), len(file_kvraft_v1_user_data_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

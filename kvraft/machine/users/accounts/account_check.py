@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
-from kvraft.machine.users.accounts import contacts
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.accounts import contacts, sessions
+from kvraft.machine.users.core import keys, placement
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -134,11 +134,18 @@ class UserCheck:
     def _session(self, device_id: str, session: session_pb2.Session) -> None:
         state = self._report.state
         self._device(device_id, "a session")
-        if not self._report.is_sharded and leases.find(state, session.lease_id) is None:
+        index = sessions.index_of(state, session.lease_id, self._user_id, device_id)
+        if index is keys.BY_GATEWAY:
+            is_missing = not placement.is_moving(state) and not state.get(
+                keys.gateway_lease_key(session.lease_id)
+            )
+        else:
+            is_missing = not self._report.is_sharded and leases.find(state, session.lease_id) is None
+        if is_missing:
             self._dangling(
                 f"the session of device {device_id!r} uses lease {session.lease_id}, which no longer exists"
             )
-        elif state.get(keys.lease_session_key(session.lease_id, self._user_id, device_id)) is None:
+        elif state.get(index.session_key(session.lease_id, self._user_id, device_id)) is None:
             self._misplaced(
                 f"the session of device {device_id!r} is not listed under lease {session.lease_id}"
             )
@@ -168,7 +175,7 @@ class UserCheck:
         self._queue.row(tail, row)
 
 
-def check_lease_session(report: Report, row_key: bytes) -> None:
+def check_lease_session(report: Report, index: keys.SessionIndex, row_key: bytes) -> None:
     """Checks a row of the index of sessions by lease."""
     lease_id, user_id, device_id = keys.session_of_lease_row(row_key)
     subject = f"lease {lease_id}"
@@ -177,15 +184,15 @@ def check_lease_session(report: Report, row_key: bytes) -> None:
         detail = f"lists a session of user {user_id!r}, device {device_id!r}, that does not belong to it"
         report.found(MISPLACED_INDEX, subject, detail)
     slot = keys.slot_of_row(row_key)
-    if report.state.get(keys.lease_slot_key(lease_id, slot)) is None:
+    if report.state.get(index.slot_key(lease_id, slot)) is None:
         report.found(MISPLACED_INDEX, subject, f"has sessions in slot {slot}, but no index row for that slot")
 
 
-def check_lease_slots(report: Report) -> Iterator[None]:
+def check_lease_slots(report: Report, index: keys.SessionIndex) -> Iterator[None]:
     """Checks the index of slots by lease, pausing at each row."""
-    for row_key, _ in report.state.scan(*keys.LEASE_SLOTS):
+    for row_key, _ in report.state.scan(*index.slots):
         yield
         lease_id, slot = keys.slot_of_lease_row(row_key)
-        if next(report.state.scan(*keys.lease_session_range(slot, lease_id)), None) is None:
+        if next(report.state.scan(*index.session_range(slot, lease_id)), None) is None:
             detail = f"is indexed for slot {slot}, but has no sessions there"
             report.found(MISPLACED_INDEX, f"lease {lease_id}", detail)

@@ -6,15 +6,15 @@ from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import prekeys, sessions
+from kvraft.machine.users.accounts import gateway_leases, prekeys, sessions
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import incarnations
+from kvraft.machine.users.core import incarnations, keys
 from kvraft.machine.users.core.registry import Steps, command
-from kvraft.machine.users.core.rows import find_device, find_user, put_user
+from kvraft.machine.users.core.rows import find_device, find_user, has_device, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
 from kvraft.machine.users.queues import queues
-from kvraft.v1 import session_pb2
+from kvraft.v1 import session_pb2, user_data_pb2
 
 
 @command("register_device")
@@ -40,6 +40,32 @@ def register(
     return session_pb2.RegisterDeviceResponse(
         device=device, created=created, device_set_revision=user.device_set_revision
     )
+
+
+@command("connect_device")
+def connect(
+    space: UserSpace, request: user_data_pb2.ConnectDeviceCommand
+) -> user_data_pb2.ConnectDeviceResponse | Failed:
+    """Opens a session on a gateway lease. Creates the device and the lease if necessary."""
+    user_id, device_id = request.user_id, request.device_id
+    if not has_device(space.state, user_id, device_id):
+        if not request.may_register:
+            return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+        device = session_pb2.RegisterDeviceRequest(user_id=user_id, device_id=device_id, label=request.label)
+        if isinstance(registered := register(space, device), Failed):
+            return registered
+    session = session_pb2.OpenSessionRequest(
+        user_id=user_id,
+        device_id=device_id,
+        lease_id=request.lease_id,
+        gateway_address=request.gateway_address,
+        mode=session_pb2.OPEN_MODE_TAKE_OVER if request.take_over else session_pb2.OPEN_MODE_FAIL_IF_OPEN,
+        info=request.info,
+    )
+    if isinstance(opened := sessions.open_on(space, keys.BY_GATEWAY, session), Failed):
+        return opened
+    gateway_leases.grant(space, request.lease_id)
+    return user_data_pb2.ConnectDeviceResponse(session=opened.session)
 
 
 @command("remove_device", work=queues.MESSAGES_MAX)

@@ -2,7 +2,7 @@
 
 A session is stored under its user and indexed under its lease, so that the lease's expiry finds it. A lease
 also has a row for each slot in which it has sessions. A new session replaces the previous one; its epoch is
-the revision that opened it.
+the revision that opened it. Its lease is either a client's, in cell 0, or a gateway's (`gateway_leases`).
 
 Changes are recorded in the watch history by user and by lease, and under both leases if a session changes its
 lease. A value there is a `Session` or the single byte of a `SessionEnd`; the previous value is the old
@@ -11,6 +11,7 @@ session.
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterator
 
 from kvraft.api.limits import DAY_MS
@@ -20,6 +21,7 @@ from kvraft.internal.v1.cell_pb2 import StateRow
 from kvraft.machine import features, leases
 from kvraft.machine.keys import lease_key
 from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, keys, placement
 from kvraft.machine.users.core.effects import Effect
@@ -47,15 +49,33 @@ def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[sessi
 def of_lease(
     state: StateReader, lease_id: int, after: tuple[str, str] | None = None, first_shard: int = 0
 ) -> Iterator[tuple[str, str]]:
+    """Like `indexed`, for a lease of either kind."""
+    found = [indexed(state, index, lease_id, after, first_shard) for index in keys.SESSION_INDEXES.values()]
+    return heapq.merge(*found, key=lambda device: keys.BY_LEASE.session_key(lease_id, *device))
+
+
+def indexed(
+    state: StateReader,
+    index: keys.SessionIndex,
+    lease_id: int,
+    after: tuple[str, str] | None = None,
+    first_shard: int = 0,
+) -> Iterator[tuple[str, str]]:
     """Yields the user and device ID of each session of a lease, slot by slot, starting after `after`."""
-    after_key = keys.lease_session_key(lease_id, *after) if after else b""
+    after_key = index.session_key(lease_id, *after) if after else b""
     first = keys.slot_of_row(after_key) if after else int.from_bytes(placement.first_slot(first_shard))
-    for slot_row, _ in placement.served(state).scan(*keys.lease_slot_range(lease_id, first)):
+    for slot_row, _ in placement.served(state).scan(*index.slot_range(lease_id, first)):
         _, slot = keys.slot_of_lease_row(slot_row)
-        start, end = keys.lease_session_range(slot, lease_id)
+        start, end = index.session_range(slot, lease_id)
         for row_key, _ in state.scan(max(start, after_key + b"\x00"), end):
             _, user_id, device_id = keys.session_of_lease_row(row_key)
             yield user_id, device_id
+
+
+def index_of(state: StateReader, lease_id: int, user_id: str, device_id: str) -> keys.SessionIndex:
+    """Returns the index that lists a session, which tells the kind of its lease."""
+    is_of_gateway = state.get(keys.BY_GATEWAY.session_key(lease_id, user_id, device_id)) is not None
+    return keys.BY_GATEWAY if is_of_gateway else keys.BY_LEASE
 
 
 def end_of_row(row: bytes) -> SessionEnd | None:
@@ -72,8 +92,17 @@ def open_session(
     found = find_user(space.state, user_id)
     if found is None or find_device(found[0], device_id) is None:
         return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
-    if leases.get_own(space.foreign, lease_id, space.space.caller) is None:
+    is_of_gateway = gateway_leases.expiry_of(space.state, lease_id) is not None
+    if is_of_gateway or leases.get_own(space.foreign, lease_id, space.space.caller) is None:
         return Failed(Reason.LEASE_EXPIRED)
+    return open_on(space, keys.BY_LEASE, request)
+
+
+def open_on(
+    space: UserSpace, index: keys.SessionIndex, request: session_pb2.OpenSessionRequest
+) -> session_pb2.OpenSessionResponse | Failed:
+    """Opens the session of a registered device on a lease of the kind that `index` lists."""
+    user_id, device_id, lease_id = request.user_id, request.device_id, request.lease_id
     row_key = keys.session_key(user_id, device_id)
     previous = space.get(row_key)
     if previous is not None and request.mode == session_pb2.OPEN_MODE_FAIL_IF_OPEN:
@@ -95,10 +124,11 @@ def open_session(
     if previous is not None:
         replaced = session_pb2.Session.FromString(previous)
         replaced_epoch, replaced_lease_id = replaced.epoch, replaced.lease_id
-    if replaced_lease_id != lease_id:
-        _attach(space, lease_id, user_id, device_id)
+    if replaced_lease_id != lease_id or index_of(space.state, lease_id, user_id, device_id) is not index:
+        if previous is not None:
+            _detach(space, replaced_lease_id, user_id, device_id)
+        _attach(space, index, lease_id, user_id, device_id)
     if replaced_lease_id not in (0, lease_id):
-        _detach(space, replaced_lease_id, user_id, device_id)
         watched.append(keys.lease_history_key(replaced_lease_id, user_id, device_id))
     _record(space, user_id, [*watched, keys.lease_history_key(lease_id, user_id, device_id)], row, previous)
     space.touched.sessions[user_id, device_id] = None
@@ -184,22 +214,23 @@ def _receive(space: UserSpace, _: object, effect: Effect) -> None:
         space.space.record(row.key, row.value, previous.value if previous.HasField("value") else None)
 
 
-def _attach(space: UserSpace, lease_id: int, user_id: str, device_id: str) -> None:
+def _attach(space: UserSpace, index: keys.SessionIndex, lease_id: int, user_id: str, device_id: str) -> None:
     """Adds a session to those of a lease."""
-    row_key = keys.lease_session_key(lease_id, user_id, device_id)
+    row_key = index.session_key(lease_id, user_id, device_id)
     space.put(row_key, keys.NO_ROW, None)
-    slot_row = keys.lease_slot_key(lease_id, keys.slot_of_row(row_key))
+    slot_row = index.slot_key(lease_id, keys.slot_of_row(row_key))
     if space.get(slot_row) is None:
         space.put(slot_row, keys.NO_ROW, None)
 
 
 def _detach(space: UserSpace, lease_id: int, user_id: str, device_id: str) -> None:
     """Removes a session from those of its lease."""
-    row_key = keys.lease_session_key(lease_id, user_id, device_id)
+    index = index_of(space.state, lease_id, user_id, device_id)
+    row_key = index.session_key(lease_id, user_id, device_id)
     space.delete(row_key, keys.NO_ROW)
     slot = keys.slot_of_row(row_key)
-    if next(space.state.scan(*keys.lease_session_range(slot, lease_id)), None) is None:
-        space.delete(keys.lease_slot_key(lease_id, slot), keys.NO_ROW)
+    if next(space.state.scan(*index.session_range(slot, lease_id)), None) is None:
+        space.delete(index.slot_key(lease_id, slot), keys.NO_ROW)
 
 
 def _update_last_seen(space: UserSpace, user_id: str) -> None:

@@ -22,6 +22,7 @@
     04 <S> 03 <user> 00 <body id>               a body that queues of this user share
     04 <S> 03 <user> 00 <body id> r             its reference count
     04 <S> 04 <lease> <user> 00 <device>        the sessions of a lease
+    04 <S> 0a <lease> <user> 00 <device>        the sessions of a gateway lease
     05 <generation 4> <S> <digest 16>           deduplication records of sends to a user or group
     06 <S> <due> <user> 00 <device>             queues by deadline
     07 <revision>                               audit entries
@@ -38,6 +39,9 @@
     0c 06 <digest 16>                           a user's revocation record
     0c 07 <time> <digest 16>                    revocation records by write time
     0c 08                                       the time of the last restore
+    10 <lease> <S>                              the slots in which a gateway lease has sessions
+    11 01 <lease>                               a gateway lease, with its expiry
+    11 02 <expiry> <lease>                      gateway leases by expiry
 
     02 04 <lease> <user> 00 <device>            session changes by lease; only in the watch history
 
@@ -45,7 +49,7 @@
 IDs are UTF-8 without control characters, so a zero byte terminates them and rows sort in ID order.
 
 All rows of a slot's owners are in that slot's key ranges, so that they can move to another cell
-(`kvraft.machine.cells`). The spaces 07, 08 and 0a to 0f belong to no slot.
+(`kvraft.machine.cells`). The spaces 07, 08 and 0a to 11 belong to no slot.
 """
 
 from __future__ import annotations
@@ -67,13 +71,13 @@ _DUE = b"\x06"
 _AUDIT = b"\x07"
 _SHARED_BODY = b"\x08"
 _DUE_SLOT = b"\x0a"
-_LEASE_SLOT = b"\x0b"
 _AUTH = b"\x0c\x00"
 _ROLE = b"\x0c\x01"
 _PRINCIPAL = b"\x0c\x02"
 _TOKEN = b"\x0c\x03"
 _PERMISSION_CHANGE = b"\x0c\x04"
 _ISSUER = b"\x0c\x05"
+_GATEWAY_LEASE, _GATEWAY_EXPIRY = b"\x11\x01", b"\x11\x02"
 _LEASE_HISTORY = b"\x02\x04"
 _END = b"\x00"
 _U64 = struct.Struct(">Q")
@@ -102,6 +106,7 @@ class RowKind(IntEnum):
     GROUP_HISTORY = 7
     MEDIA_LINK = 8
     PREVIEW = 9
+    GATEWAY_SESSION = 10
 
 
 OWNED = (_OWNED, _SENT)
@@ -406,47 +411,60 @@ SENT = (_SENT, prefix_end(_SENT))
 """The deduplication records."""
 
 
-def lease_session_key(lease_id: int, user_id: str, device_id: str) -> bytes:
-    """Returns the key of a session in the index of sessions by lease."""
-    name = user_id.encode()
-    return _lease_sessions(_slot(name), lease_id) + name + _END + device_id.encode()
+class SessionIndex:
+    """The keys of an index of sessions by lease. A lease has a row for each session, which moves with its
+    shard, and a row for each slot in which it has sessions."""
+
+    def __init__(self, kind: RowKind, slot_space: bytes) -> None:
+        self._kind = bytes((kind,))
+        self.slots = (slot_space, prefix_end(slot_space))
+        """The range of the slot rows of all leases."""
+
+    def session_key(self, lease_id: int, user_id: str, device_id: str) -> bytes:
+        name = user_id.encode()
+        return _OWNED + _slot(name) + self._kind + _U64.pack(lease_id) + name + _END + device_id.encode()
+
+    def session_range(self, slot: int, lease_id: int) -> tuple[bytes, bytes]:
+        """Returns the range of a lease's sessions in a slot."""
+        prefix = _OWNED + _SLOT.pack(slot) + self._kind + _U64.pack(lease_id)
+        return prefix, prefix_end(prefix)
+
+    def slot_key(self, lease_id: int, slot: int) -> bytes:
+        return self.slots[0] + _U64_SLOT.pack(lease_id, slot)
+
+    def slot_range(self, lease_id: int, first: int = 0) -> tuple[bytes, bytes]:
+        """Returns the range of the slots, from `first` on, in which a lease has sessions."""
+        return self.slot_key(lease_id, first), prefix_end(self.slots[0] + _U64.pack(lease_id))
 
 
-def lease_session_range(slot: int, lease_id: int) -> tuple[bytes, bytes]:
-    """Returns the index range of a lease's sessions in a slot."""
-    prefix = _lease_sessions(_SLOT.pack(slot), lease_id)
-    return prefix, prefix_end(prefix)
+BY_LEASE = SessionIndex(RowKind.LEASE_SESSION, b"\x0b")
+BY_GATEWAY = SessionIndex(RowKind.GATEWAY_SESSION, b"\x10")
+SESSION_INDEXES: dict[int, SessionIndex] = {
+    RowKind.LEASE_SESSION: BY_LEASE,
+    RowKind.GATEWAY_SESSION: BY_GATEWAY,
+}
+"""Clients may choose any lease ID, so gateway leases have an ID space and an index of their own."""
 
 
 def session_of_lease_row(row_key: bytes) -> tuple[int, str, str]:
-    """Returns the lease ID, user ID and device ID in a `lease_session_key`."""
+    """Returns the lease ID, user ID and device ID in a `SessionIndex.session_key`."""
     (lease_id,) = _U64.unpack_from(row_key, _SLOT_BYTES + 1)
     user_id, _, device_id = row_key[_SLOT_BYTES + 1 + _U64.size :].partition(_END)
     return lease_id, user_id.decode(), device_id.decode()
 
 
-def _lease_sessions(slot: bytes, lease_id: int) -> bytes:
-    return _OWNED + slot + _LEASE_SESSION + _U64.pack(lease_id)
-
-
-def lease_slot_key(lease_id: int, slot: int) -> bytes:
-    """Returns the key that records that a lease has sessions in a slot."""
-    return _LEASE_SLOT + _U64.pack(lease_id) + _SLOT.pack(slot)
-
-
-def lease_slot_range(lease_id: int, first: int = 0) -> tuple[bytes, bytes]:
-    """Returns the index range of the slots, from `first` on, in which a lease has sessions."""
-    return lease_slot_key(lease_id, first), prefix_end(_LEASE_SLOT + _U64.pack(lease_id))
-
-
 def slot_of_lease_row(row_key: bytes) -> tuple[int, int]:
-    """Returns the lease ID and slot in a `lease_slot_key`."""
+    """Returns the lease ID and slot in a `SessionIndex.slot_key`."""
     lease_id, slot = _U64_SLOT.unpack_from(row_key, 1)
     return lease_id, slot
 
 
-LEASE_SLOTS = (_LEASE_SLOT, prefix_end(_LEASE_SLOT))
-"""The slots in which leases have sessions."""
+def gateway_lease_key(lease_id: int) -> bytes:
+    return _GATEWAY_LEASE + _U64.pack(lease_id)
+
+
+def gateway_expiry_key(expires_ms: int, lease_id: int) -> bytes:
+    return _GATEWAY_EXPIRY + _DUE_AT.pack(expires_ms, lease_id)
 
 
 def lease_history_key(lease_id: int, user_id: str, device_id: str) -> bytes:

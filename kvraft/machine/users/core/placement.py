@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kvraft.api.shards import SHARDS, shard_of
+from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD, shard_of
 from kvraft.machine.shards import SEQUENCE_FLOOR, SERVED, first_slot, is_moving, of_row, served
 from kvraft.machine.users.core.space import UserSpace
 
-__all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "of_row", "served", "serves"]
+__all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "of_row", "served", "serves", "slots_of"]
 
 ALL_SHARDS = range(SHARDS)
 
@@ -14,3 +14,8 @@ ALL_SHARDS = range(SHARDS)
 def serves(space: UserSpace, owner_id: str) -> bool:
     """Returns whether the rows of a user or group are in this cell."""
     return space.shards is None or space.shards[shard_of(owner_id)] in SERVED
+
+
+def slots_of(shards: range) -> range:
+    """Returns the slots of consecutive shards."""
+    return range(shards.start * SLOTS_PER_SHARD, shards.stop * SLOTS_PER_SHARD)

@@ -85,7 +85,7 @@ def slot_of_erin(store: MessageStore) -> bytes:
 
 
 def lease_slot_of_erin(store: MessageStore) -> bytes:
-    return keys.lease_slot_key(session_of_erin(store).lease_id, keys.slot_of_row(keys.user_key(ERIN)))
+    return keys.BY_LEASE.slot_key(session_of_erin(store).lease_id, keys.slot_of_row(keys.user_key(ERIN)))
 
 
 def forget_user(store: MessageStore) -> None:
@@ -252,7 +252,9 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
     ),
     (
         "session of lease",
-        lambda store: delete(store, keys.lease_session_key(session_of_erin(store).lease_id, ERIN, "phone")),
+        lambda store: delete(
+            store, keys.BY_LEASE.session_key(session_of_erin(store).lease_id, ERIN, "phone")
+        ),
         "MISPLACED_INDEX",
         "not listed under lease",
     ),
@@ -270,7 +272,7 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
     ),
     (
         "slot without sessions",
-        lambda store: store.state.rows.__setitem__(keys.lease_slot_key(7, 7), b""),
+        lambda store: store.state.rows.__setitem__(keys.BY_LEASE.slot_key(7, 7), b""),
         "MISPLACED_INDEX",
         "slot 7, but has no sessions",
     ),
@@ -334,7 +336,7 @@ def test_each_row_counts_once(store: MessageStore) -> None:
     spaces = (
         keys.OWNED,
         keys.SHARED_BODIES,
-        keys.LEASE_SLOTS,
+        keys.BY_LEASE.slots,
         keys.SENT,
         keys.DUE,
         keys.DUE_SLOTS,

@@ -19,7 +19,7 @@ def test_a_row_of_somebody_else_is_noticed() -> None:
     for row_key in (
         keys.user_key("ada"),
         keys.due_key(7, "ada", "phone"),
-        keys.lease_session_key(7, "ada", "x"),
+        keys.BY_LEASE.session_key(7, "ada", "x"),
     ):
         with pytest.raises(AssertionError, match="not its owner's"):
             store.state.get(row_key)

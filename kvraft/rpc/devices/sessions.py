@@ -1,0 +1,111 @@
+"""The sessions of connected devices, on one lease for each gateway and cell."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import GATEWAY_LEASE_TTL_MS
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import features
+from kvraft.machine.caller import NOBODY
+from kvraft.machine.results import UserDataResult
+from kvraft.node import levels
+from kvraft.node.serving import Serving
+from kvraft.node.sharing import CALLER
+from kvraft.rpc.rules import within
+from kvraft.rpc.users import stored_ids
+from kvraft.rpc.users.checks import check_new_id
+from kvraft.rpc.users.field_rules import check_fields
+from kvraft.v1 import session_pb2, user_data_pb2
+
+LEASE_TTL_MS = GATEWAY_LEASE_TTL_MS
+_ID_BITS = 52
+
+
+def lease_of(gateway_key: bytes) -> int:
+    """Returns a gateway's lease ID, which is the same in every cell and does not reveal the key.
+
+    It exceeds every revision, and so every ID that a cluster assigns, but is exact as a JSON number."""
+    digest = hashlib.sha256(b"kvraft gateway lease\0" + gateway_key).digest()
+    return 1 << _ID_BITS | int.from_bytes(digest) % (1 << _ID_BITS)
+
+
+async def connect(
+    node: Serving,
+    *,
+    user_id: str,
+    device_id: str,
+    label: str,
+    info: bytes,
+    lease_id: int,
+    gateway_address: str,
+    may_register: bool,
+    take_over: bool,
+) -> session_pb2.Session:
+    """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
+
+    The caller has checked the permissions. A registered device can connect even if the disk is full."""
+    if node.feature_level < features.GATEWAY_LEASES:
+        raise levels.too_low(features.GATEWAY_LEASES, node.feature_level)
+    command = Command()
+    request = command.user_data.connect_device
+    request.user_id, request.device_id, request.label, request.info = user_id, device_id, label, info
+    request.lease_id, request.gateway_address, request.take_over = lease_id, gateway_address, take_over
+    try:
+        check_fields(request)
+    except RequestError as error:
+        raise within("hello", error) from None
+    refusal = _invalid_new_id(node, request) if may_register else None
+    if may_register and refusal is None:
+        request.may_register = True
+        try:
+            return await _open(node, command)
+        except RequestError as error:
+            if error.reason is not Reason.NO_SPACE:
+                raise
+            refusal, request.may_register = error, False
+    try:
+        return await _open(node, command)
+    except RequestError as error:
+        raise (refusal if refusal and error.reason is Reason.DEVICE_NOT_FOUND else error) from None
+
+
+def _invalid_new_id(node: Serving, request: user_data_pb2.ConnectDeviceCommand) -> RequestError | None:
+    """Returns why the device may not be registered. It may exist, because the first release allowed more."""
+    try:
+        check_new_id("hello.device_id", request.device_id)
+        if not (
+            request.user_id.isprintable()
+            or stored_ids.is_stored(node.state, request, "user_id", request.user_id)
+        ):
+            check_new_id("hello.user_id", request.user_id)
+    except RequestError as error:
+        return error
+    return None
+
+
+async def _open(node: Serving, command: Command) -> session_pb2.Session:
+    response = await _write(node, command, grows_state=command.user_data.connect_device.may_register)
+    session: session_pb2.Session = response.session
+    return session
+
+
+async def renew(node: Serving, lease_id: int) -> bool:
+    """Renews a gateway lease in this node's cell. Returns False if it has none. Raises RequestError."""
+    if node.feature_level < features.GATEWAY_LEASES:
+        raise levels.too_low(features.GATEWAY_LEASES, node.feature_level)
+    command = Command(user_data={"renew_gateway_lease": {"lease_id": lease_id}})
+    caller = CALLER.set(NOBODY)  # revoking one user must not fail the renewal
+    try:
+        return bool((await _write(node, command, grows_state=False)).renewed)
+    finally:
+        CALLER.reset(caller)
+
+
+async def _write(node: Serving, command: Command, *, grows_state: bool) -> Any:
+    answer = await node.write(command.SerializeToString(), grows_state=grows_state)
+    assert isinstance(answer.result, UserDataResult), answer.result
+    return answer.result.response
