@@ -10,6 +10,7 @@ It is stateless and has no permissions of its own: each client's credentials are
     calls            rules shared by REST, Connect and gRPC: credentials, policy, idempotency keys, timeouts
     transcoding      converts between HTTP and protobuf messages
     reading          strict parsing of JSON requests
+    writing          fast JSON encoding of responses
     streams          SSE streams of key changes, messages and presence
     reader_sessions  sessions for devices that read over SSE
     presence         presence subscriptions that fail over

@@ -3,15 +3,20 @@
 protobuf's own parser takes an empty text or list for an object without fields, and passes over what is no
 base64. What is left is empty, and that may mean everything. So here an object has to stand wherever the
 contract has a message, each of its names has to be another field, and bytes are base64.
+
+That parser is also slow. `_copy` handles the usual spelling of valid requests, and leaves everything else,
+including every error, to the parser.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
-from functools import cache
-from typing import TypeVar, cast
+from binascii import a2b_base64
+from codecs import BOM_UTF8
+from collections.abc import Callable, Mapping
+from functools import cache, lru_cache
+from typing import Any, TypeVar, cast
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -30,6 +35,7 @@ _EVERY_KEY = (
     'DeleteRange requires a range; to delete every key, pass an empty one: {"range": {}}, or '
     "`range.prefix=` in a query"
 )
+_SHAPES_MAX = 1_024
 
 MessageT = TypeVar("MessageT", bound=Message)
 
@@ -39,12 +45,14 @@ def read(text: str | bytes, message: MessageT) -> MessageT:
     data = text.encode() if isinstance(text, str) else text
     check_json(data)
     try:
-        found = json.loads(data.decode("utf-8-sig"), object_pairs_hook=_object)
+        found = _parse(data.removeprefix(BOM_UTF8).decode())
+        if _try_copy(message, found):
+            return message
         # This fails at half a character ("\ud800"), and at infinite numbers (1e999).
         json.dumps(found, ensure_ascii=False, allow_nan=False).encode()
     except (ValueError, RecursionError) as error:
         raise invalid(f"the request is not JSON: {error}") from None
-    return fill(message, found)
+    return _check_and_parse(message, found)
 
 
 async def read_off_loop(text: str | bytes, message: MessageT) -> MessageT:
@@ -55,6 +63,10 @@ async def read_off_loop(text: str | bytes, message: MessageT) -> MessageT:
 
 def fill(message: MessageT, found: object) -> MessageT:
     """Puts what was found in JSON into a message, and returns it. Raises InvalidArgument."""
+    return message if _try_copy(message, found) else _check_and_parse(message, found)
+
+
+def _check_and_parse(message: MessageT, found: object) -> MessageT:
     _check(cast(Descriptor, message.DESCRIPTOR), found, "the request")
     try:
         return json_format.ParseDict(found, message)  # type: ignore[arg-type]
@@ -90,6 +102,9 @@ def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
     return found
 
 
+_parse = json.JSONDecoder(object_pairs_hook=_object).decode
+
+
 def _check(message: Descriptor, found: object, name: str, depth: int = 0) -> None:
     """Raises InvalidArgument unless it is an object with fields of a message."""
     if not isinstance(found, dict):
@@ -120,3 +135,91 @@ def _check_value(field: FieldDescriptor, value: object, depth: int) -> None:
         raise invalid(f"{field.name} is longer than {_WELL_KNOWN_LENGTH_MAX} characters")
     elif field.type == FieldDescriptor.TYPE_BYTES and isinstance(value, str) and not _BASE64.fullmatch(value):
         raise invalid(f"{field.name} is not base64")
+
+
+# --- the fast path ----------------------------------------------------------------------------
+
+_Step = tuple[str, bool, Callable[[Any], object] | None]
+"""A field's name, whether it is repeated, and the conversion of its values; None for messages."""
+
+
+def _try_copy(message: Message, found: object) -> bool:
+    """Returns whether all of `found` was copied. If not, the parser overwrites the part that was."""
+    try:
+        _copy(message, found, 0)
+    except (ValueError, TypeError, KeyError):
+        return False
+    return True
+
+
+def _copy(message: Any, found: object, depth: int) -> None:
+    if type(found) is not dict or depth == DEPTH_MAX:
+        raise TypeError
+    for (name, is_repeated, convert), value in zip(_steps(message.DESCRIPTOR, *found), found.values()):  # noqa: B905
+        if is_repeated:
+            if type(value) is not list:
+                raise TypeError
+            message.ClearField(name)
+            items = getattr(message, name)
+            if convert is not None:
+                items.extend(map(convert, value))
+            else:
+                for item in value:
+                    _copy(items.add(), item, depth + 1)
+        elif convert is not None:
+            setattr(message, name, convert(value))
+        else:
+            nested = getattr(message, name)
+            nested.SetInParent()
+            _copy(nested, value, depth + 1)
+
+
+@lru_cache(_SHAPES_MAX)
+def _steps(message: Descriptor, *names: str) -> list[_Step]:
+    """Returns how to copy an object with these names. Raises unless they are distinct, ordinary fields."""
+    fields = [fields_of(message)[name] for name in names]
+    places = {field.containing_oneof or field for field in fields}
+    if len(places) < len(fields) or message is kv_pb2.DeleteRangeRequest.DESCRIPTOR:
+        raise ValueError
+    return [(field.name, field.is_repeated, _conversion_of(field)) for field in fields]
+
+
+def _conversion_of(field: FieldDescriptor) -> Callable[[Any], object] | None:
+    if field.message_type is not None:
+        if not has_fields(field.message_type):
+            raise TypeError
+        return None
+    if field.enum_type is not None:
+        return {value.name: value.number for value in field.enum_type.values}.__getitem__
+    return _bytes if field.type == FieldDescriptor.TYPE_BYTES else _CONVERSIONS[field.cpp_type]
+
+
+def _bytes(value: str) -> bytes:
+    data = a2b_base64(value, strict_mode=True)
+    if len(value) != (len(data) + 2) // 3 * 4:
+        raise ValueError
+    return data
+
+
+def _integer(value: object) -> int:
+    if type(value) is int:
+        return value
+    if type(value) is str and value.isascii() and value.isdigit():
+        return int(value)
+    raise TypeError
+
+
+def _boolean(value: object) -> bool:
+    if type(value) is not bool:
+        raise TypeError
+    return value
+
+
+_CONVERSIONS: Mapping[int, Callable[[Any], object]] = {
+    FieldDescriptor.CPPTYPE_INT32: _integer,
+    FieldDescriptor.CPPTYPE_UINT32: _integer,
+    FieldDescriptor.CPPTYPE_INT64: _integer,
+    FieldDescriptor.CPPTYPE_UINT64: _integer,
+    FieldDescriptor.CPPTYPE_BOOL: _boolean,
+    FieldDescriptor.CPPTYPE_STRING: str.encode,  # fails for other types and for half a character
+}

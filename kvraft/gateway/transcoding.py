@@ -7,17 +7,17 @@ bytes stand as they are, percent-encoded, so that keys can be read.
 from __future__ import annotations
 
 import base64
-import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 from urllib.parse import parse_qsl
 
-from google.protobuf import json_format, message_factory
+from google.protobuf import message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from kvraft.gateway.reading import fields_of, fill, has_fields, read
 from kvraft.gateway.routes import Route
+from kvraft.gateway.writing import text_of
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import Problem
 
@@ -119,5 +119,4 @@ def body_of(route: Route, response: Message) -> tuple[bytes, str]:
 
 def json_of(message: Message) -> bytes:
     """Returns a message as JSON, with all its fields."""
-    found = json_format.MessageToDict(message, always_print_fields_with_no_presence=True)
-    return json.dumps(found, separators=(",", ":"), ensure_ascii=False).encode()
+    return text_of(message).encode()
