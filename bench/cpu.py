@@ -78,11 +78,11 @@ class Node:
         self.machine = Machine(self.state)
         self.deliveries = DeliveryHub(self)
         self.stream = self.deliveries.open_stream(lambda: None)
+        self.cells = Unsharded(self)
         self.headers = ResponseHeaders(cast(Any, self), 1)
         proxy = Proxy(cast(Any, self), self.headers)
         self.receivers = ReceiveService(cast(Any, self), self.headers, proxy)
         self.relay = Relay(cast(Any, self), proxy, self.stream, cast(Any, None))
-        self.cells = Unsharded(self)
         self.users = [f"user{number}" for number in range(mailboxes)]
         self.spent_ns = Counter[str]()
         self.proposed: list[tuple[bytes, OnAnswer]] = []
