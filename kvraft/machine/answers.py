@@ -10,6 +10,7 @@ from typing import assert_never
 
 from kvraft.api.reasons import stored_reason
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine.protowire import Writer
 from kvraft.machine.records import KvRecord
 from kvraft.machine.results import (
     Answer,
@@ -33,13 +34,37 @@ from kvraft.machine.results import (
     UserDataResult,
 )
 from kvraft.machine.send_result import SendResult
+from kvraft.v1 import user_data_pb2
+
+_REVISION = command_pb2.StoredAnswer.REVISION_FIELD_NUMBER
+_SEND = command_pb2.StoredAnswer.SEND_FIELD_NUMBER
+_USER_DATA = command_pb2.StoredAnswer.USER_DATA_FIELD_NUMBER
+_RESPONSES = {field.name: field.number for field in user_data_pb2.UserDataResponse.DESCRIPTOR.fields}
 
 
 def encode_answer(answer: Answer) -> bytes:
     """Returns what `decode_answer` turns back; the same bytes on every node."""
+    result = answer.result
+    if isinstance(result, (SendResult, UserDataResult)):
+        return _encode_user_data(answer.revision, result)
     stored = command_pb2.StoredAnswer()
     _fill(stored, answer)
     return stored.SerializeToString(deterministic=True)
+
+
+def _encode_user_data(revision: int, result: SendResult | UserDataResult) -> bytes:
+    """Encodes the response to an end user's write without building a `StoredAnswer`."""
+    writer = Writer()
+    writer.integer(_REVISION, revision)
+    if isinstance(result, SendResult):
+        writer.data(_SEND, result.packed)
+    else:
+        response = result.response.SerializeToString(deterministic=True)
+        start = writer.begin(_USER_DATA)
+        writer.header(_RESPONSES[result.kind], len(response))
+        writer.fields(response)
+        writer.end(start)
+    return writer.take()
 
 
 def decode_answer(data: bytes) -> Answer:

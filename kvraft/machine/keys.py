@@ -17,6 +17,7 @@ Numbers are 8 bytes, big-endian.
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from hashlib import blake2b
 
 MACHINE = b"\x00machine"
@@ -151,6 +152,7 @@ def answer_range(client_id: int) -> tuple[bytes, bytes]:
     return prefix, prefix_end(prefix)
 
 
+@lru_cache(maxsize=1)  # a write looks its key up, and then stores its response
 def keyed_answer_keys(generation: int, principal: str, key: bytes) -> tuple[bytes, bytes]:
     """Returns the rows of the answer to a key, in this generation and in the one before (in the first one,
     the same)."""

@@ -1,12 +1,16 @@
 cimport cython
 
-from kvraft.machine cimport kv, plain
+from kvraft.machine cimport keyed_answers, kv, plain
 from kvraft.machine.results cimport Answer, returned_bytes
 from kvraft.machine.send_result cimport SendResult
 from kvraft.machine.space cimport KvSpace
 from kvraft.machine.users.messages cimport acknowledgements, sends
 from kvraft.machine.users cimport commands as user_data
 from kvraft.machine.users.core.space cimport Touched, UserSpace
+
+cdef class AppliedGroup:
+    cdef readonly object origin_id, group_id
+    cdef readonly list answers
 
 cdef class Machine:
     cdef public object clock_ms, is_amid_command, revision, shards
@@ -17,6 +21,7 @@ cdef class Machine:
     cdef readonly long long _work
 
     cdef UserSpace _users(self, KvSpace space)
+    cdef tuple _recall(self, data, command)
     cdef _execute(self, command, term)
     @cython.locals(space=KvSpace, users=UserSpace)
     cdef _execute_owned(self, command, term)

@@ -13,7 +13,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
-from functools import partial
 from typing import TypeVar
 
 from google.protobuf.message import DecodeError
@@ -63,7 +62,7 @@ _MEMORY_VERSION = 1
 ResultT = TypeVar("ResultT")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass
 class AppliedGroup:
     """The responses to one group of commands, in order."""
 
@@ -228,14 +227,18 @@ class Machine:
 
     def _recall(self, data: bytes, command: command_pb2.Command) -> tuple[bytes, Answer | None]:
         """Returns the fingerprint of a deduplicated command, and its stored response if it is a retry."""
+        clock_ms, revision = self.clock_ms, self.revision
         if command.client_id:
-            fingerprint, recall = fingerprint_of(data, command.client_id), self._clients.recall
-        elif command.idempotency_key:
-            fingerprint = keyed_answers.fingerprint_of(data, command.idempotency_key)
-            recall = partial(keyed_answers.recall, self._state)
+            fingerprint = fingerprint_of(data, command.client_id)
+            known = self._clients.recall(command, fingerprint, clock_ms=clock_ms, revision=revision)
+        elif key := command.idempotency_key:
+            fingerprint = keyed_answers.fingerprint_of(data, key)
+            known = keyed_answers.recall(
+                self._state, command, fingerprint, clock_ms=clock_ms, revision=revision
+            )
         else:
             return b"", None
-        return fingerprint, recall(command, fingerprint, clock_ms=self.clock_ms, revision=self.revision)
+        return fingerprint, known
 
     def _execute_list(
         self, data: bytes, commands: command_pb2.CommandList, term: int

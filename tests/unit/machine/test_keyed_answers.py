@@ -7,8 +7,12 @@ import pytest
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
+from kvraft.internal.v1.command_pb2 import StoredAnswer
 from kvraft.machine import keyed_answers, keys, kv
-from kvraft.machine.results import Failed, PutResult
+from kvraft.machine.answers import encode_answer
+from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
+from kvraft.v1.group_pb2 import CreateGroupResponse
+from kvraft.v1.user_data_pb2 import UserDataResponse
 from tests.unit.machine.test_clients import Store
 
 KEY = b"0123456789abcdef"
@@ -73,3 +77,16 @@ def test_a_key_of_any_length_is_no_trouble(key: bytes) -> None:
     """Services take none of them, but the log may hold whatever a peer has sent."""
     store = Store()
     assert store.apply(put(b"1", key)) == store.apply(put(b"1", key))
+
+
+@pytest.mark.parametrize("revision", [0, 1 << 63])
+def test_responses_of_user_data_are_stored_as_protobuf_encodes_them(revision: int) -> None:
+    responses = [
+        (field.name, type(getattr(UserDataResponse(), field.name))())
+        for field in UserDataResponse.DESCRIPTOR.fields
+    ]
+    responses.append(("create_group", CreateGroupResponse(group={"data": b"d" * 20_000})))
+    for kind, response in responses:
+        expected = StoredAnswer(revision=revision)
+        getattr(expected.user_data, kind).CopyFrom(response)
+        assert encode_answer(Answer(revision, UserDataResult(kind, response))) == expected.SerializeToString()

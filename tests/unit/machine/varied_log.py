@@ -62,7 +62,7 @@ def send(random: Random, now_ms: int) -> dict[str, Any]:
         "view": random.choice((1, 2, 77)),
     }
     chosen = {name: value for name, value in optional.items() if random.random() < 0.1}
-    return {"send_message": {"message": message(random), **chosen}}
+    return {"send_message": {"message": message(random), "keep_history": random.random() < 0.3, **chosen}}
 
 
 def command(random: Random, now_ms: int) -> Command:
@@ -76,6 +76,8 @@ def command(random: Random, now_ms: int) -> Command:
         {"acknowledge_messages": device | {"through_seq": number}},
         {"acknowledge_messages": device | {"seqs": [small, number], "epoch": random.choice((0, 0, number))}},
         {"acknowledge_messages": device | {"nacks": [{"seq": small, "reason": "é"}]}},
+        {"mark_read": device | {"peer_id": random.choice(USERS), "through_revision": random.choice(EDGES)}},
+        {"mark_read": device | {"group_id": "g", "through_revision": random.choice(EDGES)}},
         {"fail_delivery": device | {"seq": small}},
         {"create_group": {"group": {"group_id": "g"}, "owner_id": user_id, "member_ids": USERS[:2]}},
     )
@@ -144,7 +146,9 @@ def replay(seed: int) -> tuple[str, Counter[str]]:
         machine.allowance = random.choice((30, 10_000))
         try:
             groups = list(machine.apply(entry(random, now_ms), 1))
-        except struct.error as error:
+        except (struct.error, ValueError) as error:
+            if isinstance(error, ValueError) and machine.revision < EDGES[-1]:  # not protobuf's range check
+                raise
             kinds["overflow"] += 1
             transcript.update(repr(error).encode())
             break

@@ -37,7 +37,8 @@ def rejects(state: StateReader, user_id: str, message: Outgoing | message_pb2.Me
 
 def is_between(state: StateReader, one: str, other: str) -> bool:
     """Returns whether either user has blocked the other, in any scope."""
-    return any(state.get(keys.blocked_key(*pair)) is not None for pair in ((one, other), (other, one)))
+    is_blocking = state.get(keys.blocked_key(one, other)) is not None
+    return is_blocking or state.get(keys.blocked_key(other, one)) is not None
 
 
 def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_pb2.BlockedUser]:

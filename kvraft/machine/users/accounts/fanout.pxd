@@ -1,6 +1,7 @@
 cimport cython
 
 from kvraft.machine.plain cimport Outgoing
+from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.history cimport history
@@ -16,3 +17,4 @@ cdef _open(UserSpace space, devices, size_bytes, list accepting, list full)
 cdef EntryRow _new_entry(UserSpace space, Effect effect, queue_count)
 @cython.locals(message=Outgoing)
 cdef tuple _address(UserSpace space, user_ids, Effect effect)
+cdef _enqueue_at_once(UserSpace space, list devices, Effect effect)

@@ -37,20 +37,20 @@ Recipient = tuple[str, tuple[str, ...], bool]
 
 def new_event(space: UserSpace, sender_id: str, device_id: str, user_id: str, group_id: str) -> Message:
     """Returns the envelope of an event in a group or, if `group_id` is empty, to a user."""
-    return Message(
-        message_id=f"event-{space.revision}",
-        sender_id=sender_id,
-        sender_device_id=device_id,
-        user_id=None if group_id else user_id,
-        group_id=group_id or None,
-        content_type=CONTENT_TYPE_EVENT,
-    )
+    event = Message()  # keyword arguments cost more than assignments
+    event.message_id, event.content_type = f"event-{space.revision}", CONTENT_TYPE_EVENT
+    event.sender_id, event.sender_device_id = sender_id, device_id
+    if group_id:
+        event.group_id = group_id
+    else:
+        event.user_id = user_id
+    return event
 
 
 def size_of(message: Outgoing) -> int:
     """Like `queues.size_of`. A member list counts too: receive windows and pages are bounded by this size."""
     size_bytes = queues.size_of(message)
-    if message.content_type == CONTENT_TYPE_EVENT:
+    if message.content_type == CONTENT_TYPE_EVENT and message.group_id:
         size_bytes += len("".join(Message.FromString(message.encoded).event.membership.user_ids).encode())
     return size_bytes
 
@@ -137,8 +137,26 @@ def _is_sender_copy(posted: cell_pb2.Effect) -> bool:
 
 
 @effects.handler("enqueue", for_users=True, early=_is_sender_copy)
-def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int] | None:
     """`effect.prepared` may hold the users who receive the message, and the result of `open_queues`."""
+    if len(user_ids) > 1 or effect.prepared is not None or effect.body.log_number:
+        return _receive_in_steps(space, user_ids, effect)
+    _enqueue_at_once(space, _address(space, user_ids, effect)[1], effect)
+    return None
+
+
+def _enqueue_at_once(space: UserSpace, devices: list[Device], effect: Effect) -> None:
+    """Queues a receipt or a copy for the devices of one user. Steps would cost more than the work."""
+    accepting: list[OpenQueue] = []
+    full: list[OpenQueue] = []
+    _open(space, devices, size_of(effect.message), accepting, full)
+    for queue in full:
+        queue.drop()
+    if accepting:
+        open_queue.enqueue(_new_entry(space, effect, len(accepting)), accepting, effect.body.due_ms)
+
+
+def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     message, order = effect.message, effect.body
     if effect.prepared is None:
         readers, devices = _address(space, user_ids, effect)

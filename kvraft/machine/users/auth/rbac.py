@@ -103,7 +103,7 @@ def rights_changed(state: StateReader, caller: Caller) -> bool:
     """Returns whether a caller's permissions changed after a node, possibly lagging, admitted the command."""
     name = caller.name
     if name.startswith(END_USER):
-        if revocations.find(state, name.removeprefix(END_USER)).revision > caller.rights_revision:
+        if revocations.revision_of(state, name.removeprefix(END_USER)) > caller.rights_revision:
             return True
         name = END_USER  # one row covers all end users
     row = state.get(keys.rights_change_key(name))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from hashlib import blake2b
 from itertools import islice
 
@@ -35,6 +36,7 @@ _U64 = struct.Struct(">Q")
 _DIGEST_BYTES = 16
 
 
+@lru_cache(maxsize=8192)  # every write of an end user looks up their record
 def digest(user_id: str, device_id: str = "") -> bytes:
     """Returns the digest under which a user or device is recorded."""
     return blake2b(f"{user_id}\0{device_id}".encode(), digest_size=_DIGEST_BYTES).digest()
@@ -43,6 +45,12 @@ def digest(user_id: str, device_id: str = "") -> bytes:
 def find(state: StateReader, user_id: str) -> row_pb2.RevocationRow:
     """Returns a user's record, which is empty if there is none."""
     return row_pb2.RevocationRow.FromString(state.get(keys.REVOCATION + digest(user_id)) or b"")
+
+
+def revision_of(state: StateReader, user_id: str) -> int:
+    """Returns the revision of a user's record, or 0. Most users have none, which saves decoding it."""
+    row = state.get(keys.REVOCATION + digest(user_id))
+    return 0 if row is None else row_pb2.RevocationRow.FromString(row).revision
 
 
 def cutoff(state: StateReader, user_id: str, device_id: str) -> tuple[int, int]:

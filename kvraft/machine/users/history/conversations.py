@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import islice
 
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.history import history_rows
-from kvraft.machine.users.history.history_rows import ENTRY, MARKER, SILENT, SPAN, Entry, Place, Span, Thread
+from kvraft.machine.users.history.history_rows import (
+    ENTRY,
+    MARKER,
+    SILENT,
+    SPAN,
+    Entry,
+    Place,
+    Span,
+    Thread,
+    decode_entry,
+    decode_thread,
+)
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import history_pb2
 
@@ -16,7 +27,7 @@ SKIPPED_MAX = 1_000
 """Spans, and deleted messages or events, that an unread count examines. Older ones are not accounted for."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass
 class Conversation:
     """A view with at least one visible entry. Not to be used across a change of the state."""
 
@@ -37,7 +48,16 @@ class Conversation:
         for span in self._spans(after, through, reverse=reverse):
             first, last = max(after, span.after_revision), min(through, span.last_revision)
             for row in self.state.scan(*self.log_place.between(ENTRY, first, last), reverse=reverse):
-                yield history_rows.decode_entry(*row)
+                yield decode_entry(row[0], row[1])
+
+    def last_entry(self, after: int, through: int) -> Entry | None:
+        """Returns the last of `entries`. It needs no scan if `through` names one in the current span."""
+        view = self.view
+        through = min(through, view.last_revision)
+        if through <= max(after, self.log.floor_revision()):
+            return None
+        found = find_entry(self.state, self.log_place, through) if through > view.after_revision else None
+        return next(self.entries(after, through, reverse=True), None) if found is None else found
 
     def _spans(self, after: int, through: int, *, reverse: bool) -> Iterator[Span]:
         """Yields the spans that may have entries in that range."""
@@ -61,6 +81,8 @@ class Conversation:
     def unread_count(self) -> int:
         """Returns the number of visible messages after the user's read marker and own last message."""
         seen = max(self.view.seen_number, self.log.floor_number)
+        if self.view.last_number <= seen:
+            return 0
         count, skipped_left = 0, SKIPPED_MAX
         spans = self._spans(self.log.floor_revision(), self.view.last_revision, reverse=True)
         for span in islice(spans, SKIPPED_MAX):
@@ -68,18 +90,19 @@ class Conversation:
                 break
             first = max(seen, span.after_number)
             rows = self.state.scan(*self.log_place.between(SILENT, first, span.last_number))
-            skipped = sum(1 for _ in islice(rows, skipped_left))
+            skipped = len(list(islice(rows, skipped_left)))
             skipped_left -= skipped
             count += span.last_number - first - skipped
         return count
 
-    def after_reading(self, through_revision: int) -> tuple[Thread, int]:
-        """Returns the view and its unread count after the user has read through a revision."""
+    def read_through(self, revision: int) -> Entry | None:
+        """Moves the marker of `view`, in memory, to the last entry up to a revision. Returns that entry, or
+        None if the marker stays."""
         view = self.view
-        last = next(self.entries(view.read_revision, through_revision, reverse=True), None)
+        last = self.last_entry(view.read_revision, revision)
         if last is not None:
-            view = replace(view, read_revision=last.revision, seen_number=max(view.seen_number, last.number))
-        return view, replace(self, view=view).unread_count()
+            view.read_revision, view.seen_number = last.revision, max(view.seen_number, last.number)
+        return last
 
     def markers(self) -> Iterator[tuple[str, int]]:
         """Yields the user ID and revision of each read marker in the log."""
@@ -91,7 +114,7 @@ class Conversation:
         """Returns the conversation as it is listed."""
         last = find_entry(self.state, self.log_place, self.view.last_revision)
         summary = history_pb2.Conversation(
-            last_entry=last and shown(last),
+            last_entry=None if last is None else shown(last),
             unread_count=self.unread_count(),
             read_revision=self.view.read_revision,
         )
@@ -106,10 +129,12 @@ def find(state: StateReader, place: Place) -> Conversation | None:
     if view_row is None:
         return None
     log_place = place.log()
-    log_row = state.get(log_place.thread())
-    if log_row is None:
-        return None
-    view, log = history_rows.decode_thread(view_row), history_rows.decode_thread(log_row)
+    view = log = decode_thread(view_row)
+    if log_place is not place:
+        log_row = state.get(log_place.thread())
+        if log_row is None:
+            return None
+        log = decode_thread(log_row)
     if view.last_revision <= log.floor_revision():
         return None
     return Conversation(state, place, view, log_place, log)
@@ -119,7 +144,7 @@ def find_entry(state: StateReader, log: Place, revision: int) -> Entry | None:
     """Returns an entry of a log, whoever can see it."""
     row_key = log.key(ENTRY, revision)
     row = state.get(row_key)
-    return None if row is None else history_rows.decode_entry(row_key, row)
+    return None if row is None else decode_entry(row_key, row)
 
 
 def by_activity(state: StateReader, user_id: str, before: bytes = b"") -> Iterator[tuple[bytes, Place]]:

@@ -1,6 +1,6 @@
 cimport cython
 
-cdef Py_ssize_t _THREAD_BYTES
+cdef Py_ssize_t _ENTRY_BYTES, _THREAD_BYTES
 
 @cython.final
 cdef class Thread:
@@ -12,7 +12,15 @@ cdef class Thread:
     cpdef bytes encode(self)
 
 cpdef Thread decode_thread(bytes row)
+
+@cython.final
+cdef class Entry:
+    cdef public object revision, number, accept_ms, kind
+    cdef public bytes message
+    cdef public bint is_numbered
+
 cpdef bytes encode_entry(number, accept_ms, kind, bytes message, bint is_numbered=*)
+cpdef Entry decode_entry(bytes row_key, bytes row)
 
 @cython.final
 cdef class Place:
@@ -22,6 +30,9 @@ cdef class Place:
     cpdef bytes activity(self, revision)
     cpdef bytes prefix(self, bytes tag)
     cpdef bytes key(self, bytes tag, position)
+    cpdef bytes marker(self, str user_id)
+    cpdef Place log(self)
 
 cpdef Place direct(str user_id, str peer_id)
 cpdef Place group_view(str user_id, str group_id)
+cpdef Place view_of(str user_id, str peer_id, str group_id)

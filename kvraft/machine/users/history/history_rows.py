@@ -36,6 +36,7 @@ _UNNUMBERED = 0x80
 _THREAD = struct.Struct("<12Q")
 _THREAD_BYTES = _THREAD.size
 _ENTRY = struct.Struct("<QQB")
+_ENTRY_BYTES = _ENTRY.size
 _SPAN = struct.Struct("<4Q")
 _U64 = struct.Struct(">Q")
 
@@ -123,7 +124,8 @@ def current_span(view: Thread) -> Span:
     return Span(view.after_number, view.after_revision, view.last_number, view.last_revision)
 
 
-class Entry(NamedTuple):
+@dataclass
+class Entry:
     """An entry of a log."""
 
     revision: int
@@ -145,7 +147,7 @@ def encode_entry(number: int, accept_ms: int, kind: int, message: bytes, is_numb
 def decode_entry(row_key: bytes, row: bytes) -> Entry:
     """Decodes a row. Raises struct.error."""
     number, accept_ms, kind = _ENTRY.unpack_from(row)
-    revision, message = keys.seq_of_row(row_key), row[_ENTRY.size :]
+    revision, message = keys.seq_of_row(row_key), row[_ENTRY_BYTES:]
     return Entry(revision, number, accept_ms, kind & ~_UNNUMBERED, message, kind < _UNNUMBERED)
 
 

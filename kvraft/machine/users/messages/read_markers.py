@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
 
@@ -17,8 +16,11 @@ from kvraft.machine.users.accounts import blocks, fanout
 from kvraft.machine.users.core import effects, group_rows, keys, previews
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
+from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.history.conversations import Conversation
+from kvraft.machine.users.history.history_rows import Entry, Place, Thread
 from kvraft.machine.users.queues import collapse_keys
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import history_pb2, message_pb2
@@ -36,7 +38,8 @@ def _reads(request: history_pb2.MarkReadRequest) -> Callable[[StateReader], None
     def read(state: StateReader) -> None:
         conversation = conversations.find(state, history_rows.group_view(request.user_id, request.group_id))
         if conversation is not None:
-            conversation.after_reading(request.through_revision)
+            conversation.read_through(request.through_revision)
+            conversation.unread_count()
 
     return read if request.group_id else None
 
@@ -44,79 +47,111 @@ def _reads(request: history_pb2.MarkReadRequest) -> Callable[[StateReader], None
 @command("mark_read", work=5 * PLAIN_WORK, reads=_reads)
 def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     """Moves the marker to the last visible entry up to the requested revision."""
-    user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
-    if space.get(keys.user_key(user_id)) is None:
+    user_id, group_id = request.user_id, request.group_id
+    user = space.get(keys.user_key(user_id))
+    if user is None:
         return Failed(Reason.USER_NOT_FOUND, name=user_id)
-    place = history_rows.view_of(user_id, peer_id, group_id)
-    conversation, previewed = conversations.find(space.foreign, place), _previewed(space, request)
-    row, marker_key = space.get(place.thread()), previews.marker_key(user_id, place.name)
-    if conversation is not None:
-        old, (view, unread_count) = conversation.view, conversation.after_reading(request.through_revision)
-    elif previewed:
-        old, unread_count = history_rows.decode_thread(row or b""), 0
-        old.read_revision = old.read_revision or int.from_bytes(space.get(marker_key) or b"")
-        view = old
-    else:
+    place = history_rows.view_of(user_id, request.peer_id, group_id)
+    conversation, row = conversations.find(space.foreign, place), space.get(place.thread())
+    previewed = [] if space.shards is None else _previewed(space, request)
+    if conversation is None and not previewed:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
-    read_revision, own_revision = view.read_revision, 0
-    for _, effect, message in previewed:
-        if effect.revision <= max(request.through_revision, read_revision):
-            read_revision = max(effect.revision, read_revision)
-        elif message.HasField("event"):
-            continue
-        elif message.sender_id != user_id:
-            unread_count += 1
-        else:
-            unread_count, own_revision = 0, effect.revision
-    if own_revision and conversation and not group_id:  # the peer may have replied
-        unread_count = conversation.after_reading(own_revision)[1]
-    view = replace(view, read_revision=read_revision)
-    response = history_pb2.MarkReadResponse(read_revision=view.read_revision, unread_count=unread_count)
-    before = old.read_revision
+    view = _waiting_view(space, user_id, place) if conversation is None else conversation.view
+    before, seen_before = view.read_revision, view.seen_number
+    response, last = history_pb2.MarkReadResponse(), None
+    if conversation is not None:
+        last = conversation.read_through(request.through_revision)
+        response.unread_count = conversation.unread_count()
+    if previewed:
+        _read_previews(space, request, previewed, view, response)
+    response.read_revision = view.read_revision
     if view.read_revision == before:
         return response
     # A view has no more senders than entries since the last marker, nor than a group has members.
-    senders_max = min(MEMBERS_MAX, view.seen_number - old.seen_number) if group_id else 1
+    senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if group_id else 1
     yield work.ahead_for_queues(senders_max * DEVICES_MAX)
     if row is None:
+        marker_key = previews.marker_key(user_id, place.name)
         space.put(marker_key, view.read_revision.to_bytes(8), space.get(marker_key))
     else:
         space.put(place.thread(), view.encode(), row)
     if group_id:
-        before = max(before, view.after_revision if conversation else previewed[0].effect.revision - 1)
+        before = max(
+            before, previewed[0].effect.revision - 1 if conversation is None else view.after_revision
+        )
     elif previewed:  # retention may drop older entries for them
         state = previews.applied(space, [(each.arrival_revision, each.effect) for each in previewed])
         conversation = conversations.find(state, place)
-    entries = conversation.entries(before, view.read_revision, reverse=True) if conversation else ()
-    yield from _share(space, request, before, view.read_revision, entries)
+        last = None if conversation is None else conversation.last_entry(before, view.read_revision)
+    event = _event(space, request, view.read_revision)
+    device_ids, blocked = devices_and_blocks(user)
+    if device_ids != (event.sender_device_id,):
+        effects.send(space, user_id, [user_id], _notification(space, event, False))
+    is_blocking = not group_id and blocks.scope(space.state, user_id, blocked, event.user_id) is not None
+    if request.suppress_receipt or is_blocking or event.user_id == user_id:
+        return response
+    marker = cell_pb2.Effect.Marker()
+    marker.after_revision = before
+    if not group_id:
+        marker.notifies = _has_received(space, conversation, before, last, user_id)
+    elif space.shards is not None and blocked:  # the group's cell may not have the reader's rows
+        marker.blocked_ids.extend([each.user_id for each in blocks.scan(space.state, user_id)])
+        space.looked_at += len(marker.blocked_ids)
+    effect = Effect(space, "marker", marker, event)
+    effect.is_optional, effect.prepared = True, view.read_revision
+    yield from Route(space, user_id, [group_id or event.user_id]).send(effect)
     return response
 
 
-def _share(
+def _waiting_view(space: UserSpace, user_id: str, place: Place) -> Thread:
+    """Returns the view of a conversation that has only previews."""
+    view = history_rows.decode_thread(space.get(place.thread()) or b"")
+    marker = space.get(previews.marker_key(user_id, place.name))
+    view.read_revision = view.read_revision or int.from_bytes(marker or b"")
+    return view
+
+
+def _read_previews(
     space: UserSpace,
     request: history_pb2.MarkReadRequest,
-    after_revision: int,
-    through_revision: int,
-    entries: Iterable[history_rows.Entry],
-) -> Iterator[int]:
-    """Reports newly read entries to the user's other devices and to the other participants."""
-    user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
-    envelope = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
+    previewed: list[_Preview],
+    view: Thread,
+    response: history_pb2.MarkReadResponse,
+) -> None:
+    """Moves the marker of `view` over the previews that are read, and counts the others."""
+    own_revision = 0
+    for _, effect, message in previewed:
+        if effect.revision <= max(request.through_revision, view.read_revision):
+            view.read_revision = max(effect.revision, view.read_revision)
+        elif message.HasField("event"):
+            continue
+        elif message.sender_id != request.user_id:
+            response.unread_count += 1
+        else:
+            response.unread_count, own_revision = 0, effect.revision
+    if own_revision and not request.group_id:  # the peer may have replied
+        applied = conversations.find(space.foreign, history_rows.direct(request.user_id, request.peer_id))
+        if applied is not None:
+            applied.read_through(own_revision)
+            response.unread_count = applied.unread_count()
+
+
+def _event(space: UserSpace, request: history_pb2.MarkReadRequest, through_revision: int) -> Outgoing:
+    envelope = fanout.new_event(space, request.user_id, request.device_id, request.peer_id, request.group_id)
     envelope.event.read.through_revision = through_revision
-    event = outgoing(envelope)
-    effects.send(space, user_id, [user_id], _notification(space, event, honors_blocks=False))
-    is_blocking = not group_id and blocks.scope(space.state, user_id, 1, peer_id) is not None
-    if request.suppress_receipt or is_blocking or peer_id == user_id:
-        return
-    marker = cell_pb2.Effect.Marker(after_revision=after_revision)
-    if not group_id:
-        marker.notifies = any(_senders(space, entries, user_id))
-    elif space.shards is not None:  # the group's cell may not have the reader's rows
-        marker.blocked_ids.extend(each.user_id for each in blocks.scan(space.state, user_id))
-        space.looked_at += len(marker.blocked_ids)
-    effect = Effect(space, "marker", marker, event)
-    effect.is_optional = True
-    yield from Route(space, user_id, [group_id or peer_id]).send(effect)
+    return outgoing(envelope)
+
+
+def _has_received(
+    space: UserSpace, conversation: Conversation | None, after: int, last: Entry | None, user_id: str
+) -> bool:
+    """Returns whether the peer sent one of the entries after a revision through `last`."""
+    if conversation is None or last is None:
+        return False
+    if last.kind == history_rows.MESSAGE and _sender_of(last) != user_id:
+        space.looked_at += work.of_row(last.message)
+        return True
+    return any(_senders(space, conversation.entries(after, last.revision, reverse=True), user_id))
 
 
 def _previewed(space: UserSpace, request: history_pb2.MarkReadRequest) -> list[_Preview]:
@@ -133,31 +168,39 @@ def _previewed(space: UserSpace, request: history_pb2.MarkReadRequest) -> list[_
 @effects.handler(
     "marker", for_users=lambda posted: not message_pb2.Message.FromString(posted.message).group_id
 )
-def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iterator[int]:
-    """Stores a marker with the log of the group or peer, and queues the receipts."""
+def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iterable[int] | None:
+    """Stores a marker with the log of the group or peer, and queues the receipts. `effect.prepared` may hold
+    the marker."""
     event, marker = effect.message, effect.body
     reader_id, group_id = event.sender_id, event.group_id
-    through = message_pb2.Message.FromString(event.encoded).event.read.through_revision
+    through = effect.prepared or message_pb2.Message.FromString(event.encoded).event.read.through_revision
     if group_id:
         if not _is_member(space, group_id, reader_id, effect.revision):
-            return
+            return None
         log, blocked = history_rows.group_log(group_id), set(marker.blocked_ids)
-        rows = space.state.scan(
-            *log.between(history_rows.ENTRY, marker.after_revision, through), reverse=True
-        )
-        senders = _senders(space, (history_rows.decode_entry(*row) for row in rows), reader_id)
+        senders = _senders(space, _newest_first(space, log, marker.after_revision, through), reader_id)
         user_ids = [
             each for each, at in senders if each not in blocked and _is_member(space, group_id, each, at)
         ]
     else:
-        if not owner_ids or blocks.scope(space.state, event.user_id, 1, reader_id) is not None:
-            return
+        if not owner_ids or space.get(keys.blocked_key(event.user_id, reader_id)) is not None:
+            return None
         log = history_rows.direct(event.user_id, reader_id)
         user_ids = [event.user_id] if marker.notifies else []
     if space.get(log.thread()) is not None:
-        space.put(log.marker(reader_id), through.to_bytes(8), space.get(log.marker(reader_id)))
-    receipt = _notification(space, event, honors_blocks=True)
-    yield from Route(space, group_id or event.user_id, user_ids).send(receipt)
+        marker_key = log.marker(reader_id)
+        space.put(marker_key, through.to_bytes(8), space.get(marker_key))
+    return Route(space, group_id or event.user_id, user_ids).send(_notification(space, event, True))
+
+
+def _newest_first(space: UserSpace, log: Place, after: int, through: int) -> Iterable[Entry]:
+    """Returns the entries of a group with `after` < revision <= `through`. A single one needs no scan."""
+    before = conversations.find_entry(space.state, log, after)
+    last = conversations.find_entry(space.state, log, through)
+    if before is not None and last is not None and last.number == before.number + 1:
+        return [last]
+    rows = space.state.scan(*log.between(history_rows.ENTRY, after, through), reverse=True)
+    return (history_rows.decode_entry(row_key, row) for row_key, row in rows)
 
 
 def _is_member(space: UserSpace, group_id: str, user_id: str, revision: int) -> bool:
@@ -166,20 +209,24 @@ def _is_member(space: UserSpace, group_id: str, user_id: str, revision: int) -> 
     return member is not None and (member.join_revision < revision or space.level < features.INCARNATIONS)
 
 
-def _notification(space: UserSpace, event: Outgoing, *, honors_blocks: bool) -> Effect:
+def _notification(space: UserSpace, event: Outgoing, honors_blocks: bool) -> Effect:
     """Returns the effect that queues a `read` event. A later marker of the same reader replaces it."""
-    key = collapse_keys.internal("read", event.sender_id, event.user_id, event.group_id)
-    return Effect(space, "enqueue", fanout.Order(collapse_key=key, honors_blocks=honors_blocks), event)
+    order = fanout.Order()  # keyword arguments cost more than assignments
+    order.collapse_key = collapse_keys.internal("read", event.sender_id, event.user_id, event.group_id)
+    order.honors_blocks = honors_blocks
+    return Effect(space, "enqueue", order, event)
 
 
-def _senders(
-    space: UserSpace, entries: Iterable[history_rows.Entry], reader_id: str
-) -> Iterator[tuple[str, int]]:
+def _sender_of(entry: Entry) -> str:
+    return message_pb2.Message.FromString(entry.message).sender_id
+
+
+def _senders(space: UserSpace, entries: Iterable[Entry], reader_id: str) -> Iterator[tuple[str, int]]:
     """Yields each other user who sent one of the first entries, with the revision of the first such."""
     seen = {reader_id}
     for entry in islice(entries, READ_RECEIPT_MESSAGES_MAX):
         space.looked_at += work.of_row(entry.message)
-        sender_id = message_pb2.Message.FromString(entry.message).sender_id
+        sender_id = _sender_of(entry)
         if entry.kind == history_rows.MESSAGE and sender_id not in seen:
             seen.add(sender_id)
             yield sender_id, entry.revision

@@ -7,7 +7,6 @@ in either form.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import lru_cache
 from hashlib import blake2b
 
@@ -37,19 +36,20 @@ def internal(purpose: str, *ids: str) -> str:
     return purpose + ":" + blake2b("\0".join(ids).encode(), digest_size=16).hexdigest()
 
 
-def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> Iterator[tuple[int, bytes]]:
-    """Yields the sequence number and row of each message in the queue that `entry` replaces."""
+def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> list[tuple[int, bytes]]:
+    """Returns the sequence number and row of each message in the queue that `entry` replaces."""
     key = entry.collapse_key
-    if found := _find(space, queue_key, key):
-        yield found
+    found = _find(space, queue_key, key)
+    older = [found] if found else []
     if space.level < features.SENDER_COLLAPSE_KEYS:
-        return
+        return older
     if len(key) > _SUFFIX_BYTES:
         found = _find(space, queue_key, key[:-_SUFFIX_BYTES])
         if found and key.endswith(_sender_suffix(space, EntryRow.decode(found[1]))):
-            yield found
+            older.append(found)
     elif found := _find(space, queue_key, key + _sender_suffix(space, entry)):
-        yield found
+        older.append(found)
+    return older
 
 
 def _find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | None:

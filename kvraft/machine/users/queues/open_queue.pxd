@@ -18,6 +18,7 @@ cdef class OpenQueue:
 
     cpdef bint has_room(self, size_bytes) except -1
     cpdef append(self, EntryRow entry, bytes encoded)
+    cdef _collapse(self, EntryRow entry, seq)
     cdef _add_deadline(self, due_ms)
     @cython.locals(entry=EntryRow, row=QueueRow, space=UserSpace)
     cpdef EntryRow take(self, seq, bytes encoded)

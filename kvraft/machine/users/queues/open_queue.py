@@ -101,9 +101,10 @@ class OpenQueue:
         return entry
 
     def _collapse(self, entry: EntryRow, seq: int) -> None:
-        for older, encoded in collapse_keys.replaced(self._space, self.key, entry):
-            self.release(self.take(older, encoded))
-            self.row.collapsed += 1
+        if self.row.live:
+            for older, encoded in collapse_keys.replaced(self._space, self.key, entry):
+                self.release(self.take(older, encoded))
+                self.row.collapsed += 1
         self._space.put(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq), None)
 
     def _add_deadline(self, due_ms: int) -> None:

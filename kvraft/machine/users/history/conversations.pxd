@@ -1,0 +1,21 @@
+cimport cython
+
+from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_entry, decode_thread
+
+@cython.final
+cdef class Conversation:
+    cdef public object state
+    cdef public Place place
+    cdef public Thread view
+    cdef public Place log_place
+    cdef public Thread log
+
+    @cython.locals(view=Thread, found=Entry)
+    cpdef Entry last_entry(self, after, through)
+    cpdef unread_count(self)
+    @cython.locals(view=Thread, last=Entry)
+    cpdef Entry read_through(self, revision)
+
+@cython.locals(view=Thread, log=Thread, log_place=Place)
+cpdef Conversation find(state, Place place)
+cpdef Entry find_entry(state, Place log, revision)
