@@ -257,7 +257,7 @@ $(PEERS)/.installed: $(GENERATOR)/go.mod
 		micromamba create --yes --quiet --prefix $(PEERS)/conda --channel conda-forge rabbitmq-server redis-server
 	@touch $@
 
-$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
+$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go $(GENERATOR)/internal/*/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
 	@go -C $(GENERATOR) build -o $@ .
 
 $(VENV)/.installed-bench: $(VENV)/.installed
@@ -279,6 +279,27 @@ bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## Compare with
 		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%) \
 		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%) $(MAILBOXES:%=--mailboxes=%) \
 		$(SETUP_SECONDS:%=--setup-seconds=%)
+
+# Dependencies of `make bench-chat`. Centrifugo is not in go.mod, which keeps its dependencies out of the generator's build.
+CENTRIFUGO := github.com/centrifugal/centrifugo/v6@v6.9.1
+
+$(PEERS)/.installed-chat: $(GENERATOR)/go.mod
+	@echo "building Centrifugo and nats-server, and installing Redis ..."
+	@GOBIN=$(PEERS) go install $(CENTRIFUGO) && GOBIN=$(PEERS) go -C $(GENERATOR) install github.com/nats-io/nats-server/v2
+	@! command -v micromamba > /dev/null || \
+		micromamba create --yes --quiet --prefix $(PEERS)/redis --channel conda-forge redis-server
+	@touch $@
+
+$(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR)/internal/*/*.go clients/go/kvraft/v1/*.go)
+	@go -C $(GENERATOR) build -o $@ ./chat
+
+# `python -m bench.chat --help` describes the options. The peers are installed only if they take part. Examples:
+#   make bench-chat SCENARIOS="reconnect overload cells"
+#   make bench-chat SCENARIOS=saturation CONTENDERS=rest OPTIONS="--rounds=1 --seconds=30 --pids"
+.PHONY: bench-chat
+bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) ## Compare chat through a gateway with Centrifugo and JetStream (SCENARIOS="saturation fan-out idle" CONTENDERS="rest centrifugo" OPTIONS=--help)
+	@PATH=$(PEERS):$(PEERS)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS)/chat \
+		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(OPTIONS)
 
 .PHONY: bench-latency
 bench-latency: install ## Measure end-to-end message latency, with and without failover

@@ -1,7 +1,8 @@
 """Measurements of real nodes on one machine. What counts are ratios inside a run.
 
 peers           `make bench-peers`: comparison with etcd, JetStream, RabbitMQ and Redis; read this first
-generator       the load of it, in Go
+chat            `make bench-chat`: users who chat through a gateway, compared with Centrifugo and JetStream
+generator       the load of both, in Go
 latency         `make bench-latency`: messages from end to end, and through the death of the leader
 idle            `make bench-idle`: a gateway before which thousands of browsers wait
 cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
@@ -19,6 +20,6 @@ results         what `peers` and `cost` found, for each release
 python_load     the load of a program that uses the Python library
 push_worker     drains the push feed during a benchmark
 load            callers that each wait for their answer and call again
-kvraft_cluster  three nodes of kvraft
+kvraft_cluster  nodes and gateways of kvraft
 processes       child processes, and what they use
 """

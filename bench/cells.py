@@ -25,13 +25,13 @@ import click
 import grpc.aio
 
 from bench import cpu_share
-from bench.kvraft_cluster import SENDER, leader_address, register
+from bench.kvraft_cluster import SENDER, Cells, cells, leader_address, register
 from bench.load import PATIENCE_S, PAYLOAD_BYTES, machine
-from bench.processes import START_S, resident_bytes
+from bench.processes import resident_bytes
 from kvraft.api.shards import shard_of
 from kvraft.client import Client, OutgoingMessage
-from kvraft.local.cells import Members, endpoints_of, join_cells, loopback_cells
-from kvraft.local.child_nodes import TemporaryDirectory, start_node
+from kvraft.local.cells import endpoints_of
+from kvraft.local.child_nodes import TemporaryDirectory
 from kvraft.v1 import message_pb2, message_pb2_grpc
 
 USERS_PER_CELL = 1_024
@@ -49,35 +49,10 @@ Limit = Callable[[Sequence[int]], AbstractContextManager[str]]
 """Limits the CPU of these processes, and names the method."""
 
 
-@dataclass(frozen=True, slots=True)
-class Running:
-    """The nodes of a cluster."""
-
-    cells: Sequence[Members]
-    pids: Sequence[int]
-
-    def cpu_s(self) -> float:
-        return sum(map(cpu_share.cpu_time_s, self.pids))
-
-
 @contextmanager
-def running(cells: int, nodes: int) -> Iterator[Running]:
-    """Runs a cluster whose shards are spread evenly."""
-    layout = loopback_cells(cells, nodes)
-    with TemporaryDirectory("kvraft-bench-") as directory:
-        processes = [
-            start_node(node_id=node_id, cluster_name="bench", cell=cell, directory=directory, members=members)
-            for cell, members in enumerate(layout)
-            for node_id in members
-        ]
-        try:
-            join_cells(layout, None, timeout_s=2 * START_S)
-            yield Running(layout, [process.pid for process in processes])
-        finally:
-            for process in processes:
-                process.kill()
-            for process in processes:
-                process.communicate()
+def running(count: int, nodes: int) -> Iterator[Cells]:
+    with TemporaryDirectory("kvraft-bench-") as directory, cells(directory, count, nodes) as cluster:
+        yield cluster
 
 
 class Sender:
@@ -105,7 +80,7 @@ class Sender:
 
 
 @asynccontextmanager
-async def senders_to(cluster: Running) -> AsyncIterator[list[Sender]]:
+async def senders_to(cluster: Cells) -> AsyncIterator[list[Sender]]:
     """Registers the users, and yields a sender for each cell."""
     async with Client(endpoints_of(cluster.cells[0]), timeout_s=PATIENCE_S) as client:
         shard_map, users = await client.cells.shard_map(), []
@@ -123,14 +98,14 @@ async def senders_to(cluster: Running) -> AsyncIterator[list[Sender]]:
         yield senders
 
 
-async def _idle_cores(cluster: Running, seconds: float) -> float:
+async def _idle_cores(cluster: Cells, seconds: float) -> float:
     began_s, cpu_s = time.perf_counter(), cluster.cpu_s()
     await asyncio.sleep(seconds)
     return (cluster.cpu_s() - cpu_s) / (time.perf_counter() - began_s)
 
 
 async def _cpu_per_send_s(
-    clusters: Sequence[Running], senders: Sequence[Sender], batches: int, idle_s: float
+    clusters: Sequence[Cells], senders: Sequence[Sender], batches: int, idle_s: float
 ) -> list[float]:
     """Sends one batch at a time, to the cells of all clusters in turn. Includes the last flush."""
     idle = await asyncio.gather(*(_idle_cores(each, idle_s) for each in clusters))
@@ -170,9 +145,7 @@ class Row:
     limiter: str = ""
 
 
-async def _measure(
-    reference: Running, cluster: Running, seconds: float, rounds: int, limit: Limit | None
-) -> Row:
+async def _measure(reference: Cells, cluster: Cells, seconds: float, rounds: int, limit: Limit | None) -> Row:
     await asyncio.sleep(seconds / 4)  # the last move is cleaned up
     row = Row(sum(map(resident_bytes, cluster.pids)), await _idle_cores(cluster, seconds / 2))
     pair, batches = (reference, cluster), math.ceil(seconds * BATCHES_PER_S)
@@ -188,7 +161,7 @@ async def _measure(
     return row
 
 
-async def _pauses_s(cluster: Running, moves: int) -> list[float]:
+async def _pauses_s(cluster: Cells, moves: int) -> list[float]:
     """Moves one shard back and forth. Returns, for each move, the longest latency of a send to the shard."""
     ids = (f"user{number}" for number in itertools.count())
     users = list(itertools.islice((each for each in ids if shard_of(each) == 0), MOVING_USERS))

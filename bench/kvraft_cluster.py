@@ -1,4 +1,4 @@
-"""Three nodes of kvraft on loopback."""
+"""Nodes and gateways of kvraft on loopback."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from pathlib import Path
 
 import grpc.aio
 
-from bench.processes import running
+from bench.cpu_share import cpu_time_s
+from bench.processes import START_S, running
 from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Client
-from kvraft.local.child_nodes import serve_command
+from kvraft.local.cells import Members, join_cells, loopback_cells
+from kvraft.local.certs import LocalCertificates
+from kvraft.local.child_nodes import serve_command, start_node
 from kvraft.local.ports import free_ports
 from kvraft.v1 import cluster_pb2, cluster_pb2_grpc
 
@@ -32,6 +35,17 @@ class Cluster:
     pids: list[int]
     ops_addresses: list[str]
     """Where each tells its metrics."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cells:
+    """The nodes of a cluster with any number of cells."""
+
+    cells: Sequence[Members]
+    pids: Sequence[int]
+
+    def cpu_s(self) -> float:
+        return sum(map(cpu_time_s, self.pids))
 
 
 @contextlib.contextmanager
@@ -65,12 +79,42 @@ def cluster(
 
 
 @contextlib.contextmanager
-def gateway(directory: Path, addresses: Sequence[str]) -> Iterator[tuple[str, int]]:
-    """Runs one in front of nodes. Yields its address and its process."""
-    (port,) = free_ports(1)
-    address, logs = f"127.0.0.1:{port}", directory / "gateway"
-    logs.mkdir()
-    command = [*PROGRAM, "gateway", f"--listen={address}", f"--endpoints={','.join(addresses)}"]
+def cells(
+    directory: Path, count: int, nodes: int, certificates: LocalCertificates | None = None
+) -> Iterator[Cells]:
+    """Runs a cluster whose shards are spread evenly. `certificates` enable mTLS."""
+    layout = loopback_cells(count, nodes)
+    processes = [
+        start_node(
+            node_id=node_id,
+            cluster_name="bench",
+            cell=cell,
+            directory=directory,
+            members=members,
+            flags=certificates.flags(node_id) if certificates else (),
+        )
+        for cell, members in enumerate(layout)
+        for node_id in members
+    ]
+    try:
+        join_cells(layout, certificates.caller if certificates else None, timeout_s=2 * START_S)
+        yield Cells(layout, [process.pid for process in processes])
+    finally:
+        for process in processes:
+            process.kill()
+        for process in processes:
+            process.communicate()
+
+
+@contextlib.contextmanager
+def gateway(
+    directory: Path, addresses: Sequence[str], flags: Sequence[str] = (), port: int | None = None
+) -> Iterator[tuple[str, int]]:
+    """Runs a gateway in front of nodes, by default on a free port. Yields its address and its PID."""
+    port = port or free_ports(1)[0]
+    address, logs = f"127.0.0.1:{port}", directory / f"gateway-{port}"
+    logs.mkdir(exist_ok=True)
+    command = [*PROGRAM, "gateway", f"--listen={address}", f"--endpoints={','.join(addresses)}", *flags]
     with running([command], [port], logs) as (pid,):
         yield address, pid
 

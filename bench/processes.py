@@ -11,6 +11,8 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from bench.cpu_share import cpu_time_s
+
 START_S = 60.0
 """What it may take until a process listens."""
 
@@ -63,12 +65,36 @@ def _await_port(port: int, processes: Sequence[subprocess.Popen[bytes]], log_dir
             return
 
 
+def family(pid: int) -> list[int]:
+    """Returns a process and its descendants."""
+    children: list[int] = []
+    for file in Path(f"/proc/{pid}").glob("task/*/children"):
+        with contextlib.suppress(OSError):  # the thread has exited
+            children += map(int, file.read_text().split())
+    return [pid, *(each for child in children for each in family(child))]
+
+
+def kill(pid: int) -> None:
+    """Sends SIGKILL to a child process and its descendants, and waits until the child has exited."""
+    for each in family(pid):
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(each, signal.SIGKILL)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+
+
 def cpu_seconds(pid: int) -> float:
-    """Returns the user and system time that a process has used, with those it has started."""
-    process = Path(f"/proc/{pid}")
-    fields = (process / "stat").read_text().rsplit(")", 1)[1].split()
-    started = [int(child) for file in process.glob("task/*/children") for child in file.read_text().split()]
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") + sum(map(cpu_seconds, started))
+    """Returns the user and system time of a process and its descendants, including those that have exited."""
+    total_s = _cpu_seconds(pid)
+    for descendant in family(pid)[1:]:
+        with contextlib.suppress(OSError):
+            total_s += _cpu_seconds(descendant)
+    return total_s
+
+
+def _cpu_seconds(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+    reaped_s = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+    return cpu_time_s(pid) + reaped_s
 
 
 def resident_bytes(pid: int) -> int:

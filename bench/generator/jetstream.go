@@ -2,13 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"kvraft.dev/bench/generator/internal/consumers"
 )
 
 const stream = "mailboxes"
@@ -70,7 +70,7 @@ func withConsumers(ctx context.Context, w work, sender target) (target, error) {
 		if err != nil {
 			return err
 		}
-		return consume(consumer, func(message jetstream.Msg) {
+		return consumers.Consume(consumer, func(message jetstream.Msg) {
 			d.receive(mailbox, message.Headers().Get(jetstream.MsgIDHeader), message.Data(), message.DoubleAck)
 		})
 	}
@@ -78,17 +78,16 @@ func withConsumers(ctx context.Context, w work, sender target) (target, error) {
 		return target{}, err
 	}
 	unacknowledged := func(ctx context.Context) (left uint64, err error) {
-		consumers := mailboxes.ListConsumers(ctx)
-		for consumer := range consumers.Info() {
+		listing := mailboxes.ListConsumers(ctx)
+		for consumer := range listing.Info() {
 			left += consumer.NumPending + uint64(consumer.NumAckPending)
 		}
-		return left, consumers.Err()
+		return left, listing.Err()
 	}
 	to := target{leader: sender.leader, call: d.call(sender.call), unacknowledged: unacknowledged}
 	return to, d.prime(ctx, sender.call)
 }
 
-// CreateConsumer retries until the context ends, because a busy cluster drops or refuses requests.
 func createConsumer(ctx context.Context, js jetstream.JetStream, mailbox uint64) (jetstream.Consumer, error) {
 	config := jetstream.ConsumerConfig{
 		Durable:       fmt.Sprintf("user%d", mailbox),
@@ -96,32 +95,7 @@ func createConsumer(ctx context.Context, js jetstream.JetStream, mailbox uint64)
 		AckPolicy:     jetstream.AckExplicitPolicy,
 		MaxAckPending: window,
 	}
-	for {
-		attempt, cancel := context.WithTimeout(ctx, 10*time.Second)
-		consumer, err := js.CreateOrUpdateConsumer(attempt, stream, config)
-		cancel()
-		if err == nil || ctx.Err() != nil {
-			return consumer, err
-		}
-		time.Sleep(time.Second / 10)
-	}
-}
-
-// Consume starts a consumer. A pull request can arrive before a new consumer is known to every node. It is then repeated
-// promptly, because the client would wait 30 seconds for missed heartbeats.
-func consume(consumer jetstream.Consumer, handle jetstream.MessageHandler) error {
-	_, err := consumer.Consume(handle, jetstream.ConsumeErrHandler(func(running jetstream.ConsumeContext, err error) {
-		if !errors.Is(err, nats.ErrNoResponders) {
-			return
-		}
-		time.AfterFunc(time.Second/10, func() {
-			running.Stop()
-			if err := consume(consumer, handle); err != nil {
-				fmt.Fprintln(os.Stderr, "restarting a consumer:", err)
-			}
-		})
-	}))
-	return err
+	return consumers.Create(ctx, js, stream, config)
 }
 
 func subjectOf(mailbox uint64) string {

@@ -19,15 +19,16 @@ from kvraft.local.ports import free_ports
 
 
 @contextlib.contextmanager
-def _nodes(directory: Path, *, sync_interval: str) -> Iterator[Nodes]:
-    ports = free_ports(2 * NODES)
-    clients, routes = ports[:NODES], ports[NODES:]
-    configuration = directory / "nats.conf"
-    configuration.write_text(f"jetstream {{ sync_interval: {sync_interval} }}\n")
+def _nodes(directory: Path, *, sync_interval: str, websocket: bool = False) -> Iterator[Nodes]:
+    ports = free_ports(3 * NODES)
+    clients, routes, sockets = ports[:NODES], ports[NODES:-NODES], ports[-NODES:]
+    for i in range(NODES):
+        listener = f'websocket {{ listen: "127.0.0.1:{sockets[i]}", no_tls: true }}\n' if websocket else ""
+        (directory / f"n{i}.conf").write_text(f"jetstream {{ sync_interval: {sync_interval} }}\n{listener}")
     commands = [
         [
             "nats-server",
-            f"--config={configuration}",
+            f"--config={directory}/n{i}.conf",
             f"--name=n{i}",
             "--addr=127.0.0.1",
             f"--port={clients[i]}",
@@ -39,10 +40,14 @@ def _nodes(directory: Path, *, sync_interval: str) -> Iterator[Nodes]:
         ]
         for i in range(NODES)
     ]
-    with running(commands, clients, directory) as pids:
-        yield Nodes(endpoints=[f"127.0.0.1:{port}" for port in clients], pids=pids)
+    served = sockets if websocket else clients
+    with running(commands, served, directory) as pids:
+        yield Nodes(endpoints=[f"127.0.0.1:{port}" for port in served], pids=pids)
 
 
 _VERSION = ["nats-server", "--version"]
 FSYNCED = System(name="JetStream", version_command=_VERSION, nodes=partial(_nodes, sync_interval="always"))
+OVER_WEBSOCKET = System(
+    name="JetStream", version_command=_VERSION, nodes=partial(_nodes, sync_interval="always", websocket=True)
+)
 BY_DEFAULT = System(name="JetStream", version_command=_VERSION, nodes=partial(_nodes, sync_interval="2m"))

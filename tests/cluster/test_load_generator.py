@@ -71,3 +71,7 @@ def test_every_delivery_that_counts_was_acknowledged(generator: Path) -> None:
     assert sum(queue.live for queue in queues) == 0
     # The setup delivers one more message to each mailbox.
     assert sum(queue.acked for queue in queues) == result["operations"] + MAILBOXES
+
+
+def test_the_chat_generator_detects_loss_duplication_and_reordering() -> None:
+    subprocess.run(["go", "test", "./chat"], cwd=SOURCE, check=True)

@@ -1,0 +1,87 @@
+"""Controls the load generator. `bench/generator/chat` documents its commands and the fields of a report."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+
+from bench.chat.servers import Servers
+
+
+class GeneratorError(Exception):
+    """The generator has exited. It has printed the reason."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Latency:
+    count: int
+    p50_ms: float
+    p99_ms: float
+    max_ms: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """The interval since the last `reset`. `online` is current, and `verdict` is cumulative."""
+
+    seconds: float
+    online: int
+    offered: int
+    skipped: int
+    dropped: int
+    disconnects: int
+    failures: Mapping[str, int]
+    longest_gap_ms: float
+    delivered: Latency
+    completed: Latency
+    refused: Latency
+    verdict: Mapping[str, int]
+
+    @property
+    def messages_per_s(self) -> float:
+        return self.completed.count / self.seconds
+
+
+class Generator:
+    """A running generator."""
+
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+        self._process = process
+        self._counted: Mapping[str, int] = {}
+        self.pid = process.pid
+
+    def do(self, command: str, **arguments: float | str) -> Report:
+        """Executes a command. Raises GeneratorError."""
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        with suppress(BrokenPipeError):
+            self._process.stdin.write(json.dumps({"do": command, **arguments}).encode() + b"\n")
+        if not (line := self._process.stdout.readline()):
+            raise GeneratorError(f"the generator exited during `{command}`")
+        fields = json.loads(line)
+        latencies = {name: Latency(**fields[name]) for name in ("delivered", "completed", "refused")}
+        return Report(**fields | latencies)
+
+    def take_verdict(self) -> dict[str, int]:
+        """Returns the verification's counts since the previous call. Raises GeneratorError."""
+        before, self._counted = self._counted, self.do("report").verdict
+        return {name: count - before.get(name, 0) for name, count in self._counted.items()}
+
+
+@contextmanager
+def running(command: Sequence[str], servers: Servers, users: Sequence[str]) -> Iterator[Generator]:
+    """Runs a generator whose users are not connected yet."""
+    with tempfile.NamedTemporaryFile("w", prefix="kvraft-bench-") as file:
+        file.writelines(f"{user} {servers.token(user)}\n" for user in users)
+        file.flush()
+        flags = [f"--endpoints={','.join(servers.endpoints)}", f"--users={file.name}"]
+        pipe = subprocess.PIPE
+        with subprocess.Popen([*command, *flags], stdin=pipe, stdout=pipe, bufsize=0) as process:
+            try:
+                yield Generator(process)
+            finally:
+                process.kill()

@@ -1,0 +1,312 @@
+"""What is measured. A scenario starts a contender, runs one round, and yields the figures of each case."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+
+import click
+
+from bench import cpu_share
+from bench.chat import generator, kvraft
+from bench.chat.contenders import Contender
+from bench.chat.generator import Generator, Report
+from bench.chat.servers import CpuMeter, Servers
+from bench.processes import family, kill
+
+FLUSH_S = 2.5
+"""Covers kvraft's flush interval, so that deferred work is charged to its cause."""
+BROADCASTS = 3
+POLL_S = 0.2
+
+Figures = dict[str, float]
+"""By column heading."""
+Cases = Iterator[tuple[str, Figures]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The command line. `--help` describes each field."""
+
+    generator: Path
+    seconds: float
+    users: int
+    in_flight: int
+    delivery_receipts: bool
+    workers: int
+    pids: bool
+    members: Sequence[int]
+    idle_devices: tuple[int, int]
+    idle_seconds: float
+    reconnecting: int
+    reconnect_seconds: float
+    factors: Sequence[float]
+    retries: Sequence[str]
+    backlog: int
+    cells: int
+    share: float
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """One run of a scenario for one contender."""
+
+    contender: Contender
+    options: Options
+    directory: Path
+
+    @contextmanager
+    def started(self, users: int) -> Iterator[tuple[Servers, Generator]]:
+        """Runs the contender and a generator."""
+        with (
+            self.contender.servers(self.directory, users, self.options.workers) as servers,
+            self.generator(servers, users) as load,
+        ):
+            yield servers, load
+
+    @contextmanager
+    def generator(self, servers: Servers, users: int, prefix: str = "user") -> Iterator[Generator]:
+        command = [str(self.options.generator), f"--system={self.contender.adapter}"]
+        command.append(f"--delivery-receipts={self.options.delivery_receipts}")
+        with generator.running(command, servers, [f"{prefix}{n}" for n in range(users)]) as load:
+            yield load
+
+    def announce(self, servers: Servers, load: Generator) -> None:
+        """Prints the PIDs, if requested, when a measurement is about to start."""
+        if not self.options.pids:
+            return
+        leaders = servers.leader_pids()
+        roles = {
+            "gateway": [] if servers.gateway_pid is None else family(servers.gateway_pid),
+            "leader": leaders,
+            "follower" if leaders else "node": [pid for pid in servers.node_pids if pid not in leaders],
+            "generator": [load.pid],
+        }
+        listed = (f"{role}={','.join(map(str, pids))}" for role, pids in roles.items() if pids)
+        click.echo(f"PIDs: {' '.join(listed)}")
+
+    def idle_cores(self, servers: Servers) -> dict[int, float]:
+        """Returns the CPU use of each process without messages."""
+        time.sleep(min(FLUSH_S, self.options.seconds / 4))
+        meter = CpuMeter(servers.pids)
+        time.sleep(self.options.seconds / 4)
+        return meter.cores()
+
+    def measure(
+        self, servers: Servers, load: Generator, in_flight: int, rate: float = 0, retry: str = "backoff"
+    ) -> tuple[Report, dict[int, float]]:
+        """Runs direct messages. Returns the report and the CPU use of the time after a warm-up."""
+        load.do("start", in_flight=in_flight, rate=rate, retry=retry)
+        time.sleep(self.options.seconds / 4)
+        load.do("reset")
+        meter = CpuMeter([*servers.pids, load.pid])
+        time.sleep(self.options.seconds)
+        cores, report = meter.cores(), load.do("report")
+        load.do("stop")
+        if report.failures:
+            click.echo(f"  failed calls and connections: {report.failures}")
+        return report, cores
+
+
+def saturation(run: Round) -> Cases:
+    """A constant number of direct messages in flight."""
+    options = run.options
+    with run.started(options.users) as (servers, load):
+        load.do("connect", users=options.users)
+        idle = run.idle_cores(servers)
+        run.announce(servers, load)
+        report, cores = run.measure(servers, load, options.in_flight)
+        figures = _throughput(report) | _percentiles("delivered", report.delivered)
+        if rate := report.messages_per_s:
+            figures |= _cpu(servers, {pid: (cores[pid] - idle[pid]) / rate * 1e6 for pid in idle}, "µs")
+        figures["generator, cores"] = cores[load.pid]
+        yield f"{options.users:,} users, {options.in_flight:,} in flight", figures | _verdict(load)
+
+
+def fan_out(run: Round) -> Cases:
+    """One message to a group whose members are online and all mark it as read."""
+    with run.started(max(run.options.members)) as (servers, load):
+        for members in sorted(run.options.members):
+            load.do("connect", users=members)
+            load.do("group", users=members)
+            load.do("broadcast")  # warm-up
+            idle = run.idle_cores(servers)
+            run.announce(servers, load)
+            meter, reports = CpuMeter(servers.pids), []
+            for _ in range(BROADCASTS):
+                load.do("reset")
+                reports.append(load.do("broadcast"))
+            time.sleep(FLUSH_S)
+            each_ms = meter.elapsed_s / BROADCASTS * 1e3
+            figures = _cpu(
+                servers, {pid: (now - idle[pid]) * each_ms for pid, now in meter.cores().items()}, "ms"
+            )
+            figures["per member, µs"] = figures["total, ms"] / members * 1e3
+            if all(each.completed.count for each in reports):
+                figures["all delivered, ms"] = median(each.delivered.max_ms for each in reports)
+                figures["all receipts, ms"] = median(each.completed.max_ms for each in reports)
+            yield f"{members:,} members", figures | _verdict(load)
+
+
+def idle(run: Round) -> Cases:
+    """Connected devices without messages. The cost of a device is the slope between two counts."""
+    few, many = sorted(run.options.idle_devices)
+    samples, figures = [], {}
+    with run.started(many) as (servers, load):
+        for devices in (few, many):
+            load.do("connect", users=devices)
+            time.sleep(2 * FLUSH_S)  # until the connections of the login's REST calls are closed
+            run.announce(servers, load)
+            entries = servers.log_entries() if servers.log_entries else 0
+            meter = CpuMeter(servers.pids)
+            time.sleep(run.options.idle_seconds)
+            samples.append((meter.cores(), servers.connection_bytes()))
+            if servers.log_entries:
+                figures[f"log entries/s at {devices:,}"] = (servers.log_entries() - entries) / meter.elapsed_s
+        if (online := load.do("report").online) != many:
+            raise generator.GeneratorError(f"only {online} of {many} devices stayed connected")
+    (cores_before, bytes_before), (cores, used_bytes) = samples
+    figures["memory, KiB"] = (used_bytes - bytes_before) / (many - few) / 1_024
+    each_us = {pid: (cores[pid] - cores_before[pid]) / (many - few) * 1e6 for pid in cores}
+    yield f"per device, {few:,} to {many:,}", _cpu(servers, each_us, "µs/s") | figures
+
+
+def reconnect(run: Round) -> Cases:
+    """A gateway is killed and restarted under its chatting users, while those of a second gateway go on."""
+    options, devices = run.options, run.options.reconnecting
+    with ExitStack() as stack:
+        cluster = stack.enter_context(kvraft.cluster(run.directory))
+        servers = stack.enter_context(cluster.gateway(devices, options.workers))
+        second = stack.enter_context(cluster.gateway(options.users, options.workers))
+        load = stack.enter_context(run.generator(servers, devices))
+        others = stack.enter_context(run.generator(second, options.users, prefix="other"))
+        load.do("connect", users=devices)
+        others.do("connect", users=options.users)
+        for retry in options.retries or ["backoff"]:
+            load.do("start", in_flight=options.in_flight, retry=retry)
+            others.do("start", in_flight=max(1, options.in_flight // 10), retry="backoff")
+            time.sleep(options.seconds / 4)
+            others.do("reset")
+            time.sleep(options.seconds / 2)
+            before = others.do("report")
+            others.do("reset")
+            load.do("reset")
+            assert servers.gateway_pid is not None
+            kill(servers.gateway_pid)
+            port = int(servers.endpoints[0].rpartition(":")[2])
+            servers = stack.enter_context(cluster.gateway(devices, options.workers, port))
+            run.announce(servers, load)
+            figures = _await_return(load, devices, options.reconnect_seconds)
+            during = others.do("report")
+            figures["others before, messages/s"] = before.messages_per_s
+            figures["others meanwhile, messages/s"] = during.messages_per_s
+            figures["others' longest gap, ms"] = during.longest_gap_ms
+            figures["others' disconnects"] = during.disconnects
+            others.do("stop")
+            load.do("stop")
+            yield f"{devices:,} devices, {retry}", figures | _verdict(load, others)
+
+
+def _await_return(load: Generator, devices: int, limit_s: float) -> Figures:
+    while True:
+        report = load.do("report")
+        if report.disconnects >= devices == report.online:
+            return {"all back, s": report.seconds, "not back": 0}
+        if report.seconds > limit_s:
+            return {"not back": devices - report.online}
+        time.sleep(POLL_S)
+
+
+def overload(run: Round) -> Cases:
+    """Direct messages at fixed rates, as multiples of the throughput at saturation."""
+    options = run.options
+    with run.started(options.users) as (servers, load):
+        load.do("connect", users=options.users)
+        run.announce(servers, load)
+        report, _ = run.measure(servers, load, options.in_flight)
+        if not (capacity := report.messages_per_s):
+            raise generator.GeneratorError("no message was completed")
+        yield "capacity", _throughput(report) | _verdict(load)
+        for retry in options.retries or ["drop", "immediate"]:
+            steps = []
+            for factor in sorted(options.factors):
+                report, cores = run.measure(servers, load, options.backlog, factor * capacity, retry)
+                figures = _throughput(report) | _percentiles("refused", report.refused)
+                figures["offered/s"] = report.offered / report.seconds
+                figures["over backlog/s"] = report.skipped / report.seconds
+                figures["refusals/s"] = report.refused.count / report.seconds
+                figures["other failures/s"] = (
+                    sum(report.failures.values()) - report.refused.count
+                ) / report.seconds
+                figures["generator, cores"] = cores[load.pid]
+                steps.append((f"{factor:g} x, {retry}", figures | _verdict(load)))
+            peak = max(capacity, *(figures["messages/s"] for _, figures in steps))
+            for case, figures in steps:
+                yield case, {"% of peak": figures["messages/s"] / peak * 100} | figures
+
+
+def cells(run: Round) -> Cases:
+    """One cell and several, with the same users and messages in flight per cell, and every node limited to
+    the same CPU share."""
+    options = run.options
+    rates: list[float] = []
+    for count in (1, options.cells):
+        directory, users = run.directory / str(len(rates)), count * options.users
+        directory.mkdir()
+        with (
+            kvraft.cluster(directory, count) as cluster,
+            cluster.gateway(users, options.workers) as servers,
+            run.generator(servers, users) as load,
+        ):
+            load.do("connect", users=users)
+            run.announce(servers, load)
+            with cpu_share.limited(servers.node_pids, options.share):
+                report, cores = run.measure(servers, load, count * options.in_flight)
+            rates.append(report.messages_per_s)
+            figures = _throughput(report) | _cpu(servers, cores, "cores")
+            figures["generator, cores"] = cores[load.pid]
+            if rates[0]:
+                figures["ratio to 1 cell"] = rates[-1] / rates[0]
+            yield f"{count} x 3 nodes at {options.share:g} cores", figures | _verdict(load)
+
+
+def _throughput(report: Report) -> Figures:
+    return {"messages/s": report.messages_per_s} | _percentiles("complete", report.completed)
+
+
+def _percentiles(name: str, latency: generator.Latency) -> Figures:
+    return {f"{name} p50, ms": latency.p50_ms, f"{name} p99, ms": latency.p99_ms} if latency.count else {}
+
+
+def _cpu(servers: Servers, used: Mapping[int, float], unit: str) -> Figures:
+    return {f"{role}, {unit}": value for role, value in servers.by_role(used).items()}
+
+
+def _verdict(*loads: Generator) -> Figures:
+    """Returns the counts since the previous call."""
+    verdicts = [load.take_verdict() for load in loads]
+    return {name: sum(each[name] for each in verdicts) for name in verdicts[0]}
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """A scenario and its defaults."""
+
+    run: Callable[[Round], Cases]
+    rounds: int
+    compared: Sequence[str] = ()
+    """The figures whose ratios to the peers are reported. If there are none, only kvraft takes part."""
+
+
+SCENARIOS = {
+    "saturation": Scenario(saturation, 5, ("total, µs", "messages/s")),
+    "fan-out": Scenario(fan_out, 1, ("total, ms", "all receipts, ms")),
+    "idle": Scenario(idle, 1, ("memory, KiB",)),
+    "reconnect": Scenario(reconnect, 1),
+    "overload": Scenario(overload, 1),
+    "cells": Scenario(cells, 5),
+}

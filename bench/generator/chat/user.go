@@ -1,0 +1,188 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+)
+
+// Device is one user's client of a system. Its methods return a *transient if they may be retried. Any other error
+// ends the program.
+type device interface {
+	// Receive connects, calls user.connected, and then passes each delivery to user.deliver and acknowledges it.
+	// It returns when the connection ends.
+	receive() error
+	// Send returns when the system has accepted the message.
+	send(context.Context, *message) error
+	// MarkRead makes the system deliver a read receipt to the sender of a delivery.
+	markRead(context.Context, delivery) error
+	// Join is called for each member of a new group. The first member is its owner and only sender.
+	join(ctx context.Context, group string, members []*user) error
+}
+
+// Delivery is a message or a read receipt as a device receives it.
+type delivery struct {
+	// The sequence number increases within a queue. The name is empty if a device has only one queue.
+	queue string
+	seq   uint64
+	// Author of the message, or reader for a receipt.
+	sender string
+	group  string
+	// Position of the message in its conversation, or the position through which the reader has read.
+	position  uint64
+	payload   []byte
+	isReceipt bool
+}
+
+// Publication returns a delivery from a system without read markers. A message starts with its number, which serves
+// as its position. A receipt is only that number.
+func publication(queue string, seq uint64, sender string, data []byte) delivery {
+	return delivery{
+		queue: queue, seq: seq, sender: sender, position: numberOf(data), payload: data, isReceipt: len(data) == 8,
+	}
+}
+
+// ReceiptFor returns the data to publish as the read receipt for a publication.
+func receiptFor(d delivery) []byte {
+	return binary.BigEndian.AppendUint64(nil, d.position)
+}
+
+// Transient is a failure that a client retries.
+type transient struct {
+	reason string
+	// Whether the server refused the request under load, without applying it.
+	isRefusal  bool
+	retryAfter time.Duration
+}
+
+func (t *transient) Error() string { return t.reason }
+
+var errConnectionLost = &transient{reason: "CONNECTION_LOST"}
+
+// RetryPolicy is a client's reaction to a transient failure.
+type retryPolicy string
+
+const (
+	// Waits for the server's retry delay plus an exponential backoff with jitter.
+	backoff retryPolicy = "backoff"
+	// Like backoff, but discards a message whose first send is refused.
+	drop retryPolicy = "drop"
+	// Waits 250 to 750 ms, whatever the server asks for.
+	constant retryPolicy = "constant"
+	// Retries calls at once. Reconnects as constant does.
+	immediate retryPolicy = "immediate"
+)
+
+func (p retryPolicy) delay(failure *transient, attempt int) time.Duration {
+	jittered := time.Second/4 + rand.N(time.Second/2)
+	if p == constant || p == immediate {
+		return jittered
+	}
+	return failure.retryAfter + jittered<<min(attempt, 4)
+}
+
+type user struct {
+	index     int
+	id, token string
+	workload  *workload
+	device    device
+
+	mutex sync.Mutex
+	// Closed while the device is connected.
+	online chan struct{}
+}
+
+// Contacts returns the users whose presence this one watches: its partners in the first conversations.
+func (u *user) contacts() []string {
+	all := u.workload.users
+	return []string{all[(u.index+len(all)-1)%len(all)].id, all[(u.index+1)%len(all)].id}
+}
+
+func (u *user) stayConnected() {
+	for attempt := 0; ; attempt++ {
+		failure := u.asTransient(u.device.receive())
+		u.mutex.Lock()
+		select {
+		case <-u.online:
+			u.online, attempt = make(chan struct{}), 0
+			u.workload.meter.disconnected()
+		default:
+		}
+		u.mutex.Unlock()
+		u.workload.meter.connectionFailed(failure)
+		time.Sleep(u.workload.retryPolicy().delay(failure, attempt))
+	}
+}
+
+func (u *user) connected() {
+	u.mutex.Lock()
+	defer u.mutex.Unlock()
+	select {
+	case <-u.online:
+	default:
+		u.workload.meter.connected()
+		close(u.online)
+	}
+}
+
+func (u *user) awaitOnline(ctx context.Context) error {
+	u.mutex.Lock()
+	online := u.online
+	u.mutex.Unlock()
+	select {
+	case <-online:
+		return ctx.Err()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Deliver does not block.
+func (u *user) deliver(d delivery) {
+	m := u.workload.ledger.arrived(u.id, d)
+	if m == nil {
+		return
+	}
+	u.workload.meter.delivered(time.Since(m.due))
+	go func() {
+		if u.retry(m.ctx, false, func() error { return u.device.markRead(m.ctx, d) }) == nil {
+			u.workload.ledger.markedRead(m, u.id)
+		}
+	}()
+}
+
+var errDropped = errors.New("the message was refused and dropped")
+
+// Retry repeats a call while the device is connected, until it succeeds, is dropped or the context ends.
+func (u *user) retry(ctx context.Context, mayDrop bool, call func() error) error {
+	for attempt := 0; ; attempt++ {
+		if err := u.awaitOnline(ctx); err != nil {
+			return err
+		}
+		began := time.Now()
+		err := call()
+		if err == nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		failure, policy := u.asTransient(err), u.workload.retryPolicy()
+		u.workload.meter.callFailed(failure, time.Since(began))
+		if mayDrop && policy == drop && failure.isRefusal && attempt == 0 {
+			return errDropped
+		}
+		if policy != immediate {
+			time.Sleep(policy.delay(failure, attempt))
+		}
+	}
+}
+
+func (u *user) asTransient(err error) *transient {
+	failure, ok := errors.AsType[*transient](err)
+	if !ok {
+		fatal(fmt.Errorf("%s: %w", u.id, err))
+	}
+	return failure
+}

@@ -1,0 +1,247 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// Users who connect or join a group at the same time.
+	setupConcurrency = 64
+	// Time without progress after which the generator stops waiting.
+	defaultPatience = 60 * time.Second
+)
+
+// Load describes direct messages among the connected users.
+type load struct {
+	// Without a rate, the constant number of messages in flight (closed loop). With a rate, their limit.
+	InFlight int `json:"in_flight"`
+	// Messages per second, offered regardless of completions (open loop).
+	Rate  float64     `json:"rate"`
+	Retry retryPolicy `json:"retry"`
+}
+
+type workload struct {
+	users []*user
+	// The first so many users have connected.
+	active   int
+	payload  []byte
+	patience time.Duration
+	ledger   *ledger
+	meter    meter
+	numbers  atomic.Uint64
+	policy   atomic.Value
+
+	// The newest group.
+	group   string
+	members []*user
+
+	// Ends the running load.
+	stop func()
+}
+
+func newWorkload(payloadBytes int) *workload {
+	w := &workload{payload: make([]byte, payloadBytes), patience: defaultPatience, ledger: newLedger(), stop: func() {}}
+	_, _ = rand.Read(w.payload)
+	w.policy.Store(backoff)
+	w.meter.reset()
+	return w
+}
+
+func (w *workload) addUser(id, token string, newDevice func(*user) device) {
+	u := &user{index: len(w.users), id: id, token: token, workload: w, online: make(chan struct{})}
+	u.device = newDevice(u)
+	w.users = append(w.users, u)
+}
+
+func (w *workload) retryPolicy() retryPolicy { return w.policy.Load().(retryPolicy) }
+
+func (w *workload) report() report {
+	r := w.meter.report()
+	r.Verdict = w.ledger.counts()
+	return r
+}
+
+func (w *workload) connect(count int) error {
+	if count < w.active || count > len(w.users) {
+		return fmt.Errorf("the number of users must be between %d and %d", w.active, len(w.users))
+	}
+	joining := w.users[w.active:count]
+	w.active = count
+	return w.prepare(joining, func(ctx context.Context, u *user) error {
+		go u.stayConnected()
+		return u.awaitOnline(ctx)
+	})
+}
+
+// Prepare runs a step for each user, and fails if one of them exceeds the patience.
+func (w *workload) prepare(users []*user, step func(context.Context, *user) error) error {
+	var running sync.WaitGroup
+	var finished atomic.Int64
+	var hasFailed atomic.Bool
+	slots := make(chan struct{}, setupConcurrency)
+	for _, u := range users {
+		if slots <- struct{}{}; hasFailed.Load() {
+			break
+		}
+		running.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), w.patience)
+			defer cancel()
+			if step(ctx, u) == nil {
+				finished.Add(1)
+			} else {
+				hasFailed.Store(true)
+			}
+			<-slots
+		})
+	}
+	running.Wait()
+	if hasFailed.Load() {
+		return fmt.Errorf("timed out after %d of %d users; failures: %v", finished.Load(), len(users), w.report().Failures)
+	}
+	return nil
+}
+
+// Exchange sends a message and waits until it is complete, it is dropped or the context ends.
+func (w *workload) exchange(ctx context.Context, due time.Time, sender *user, group string, recipients ...*user) {
+	m := &message{
+		ctx: ctx, number: w.numbers.Add(1), sender: sender, group: group, recipients: recipients,
+		payload: slices.Clone(w.payload), due: due,
+	}
+	binary.BigEndian.PutUint64(m.payload, m.number)
+	w.ledger.expect(m)
+	switch err := sender.retry(ctx, true, func() error { return sender.device.send(ctx, m) }); {
+	case errors.Is(err, errDropped):
+		w.ledger.drop(m)
+		w.meter.dropped()
+		return
+	case err == nil:
+		w.ledger.accepted(m)
+	}
+	select {
+	case <-m.complete:
+		w.meter.completed(time.Since(due))
+	case <-ctx.Done():
+		w.ledger.abandon(m)
+	}
+}
+
+// Conversations returns at least count pairs of a sender and a recipient, and one for each user. Each user writes to
+// the next user, then to the one after that, and so on. No two pairs have the same users.
+func (w *workload) conversations(count int) (chan [2]*user, error) {
+	n := w.active
+	if n < 3 || count < 1 || count > n*((n-1)/2) {
+		return nil, fmt.Errorf("%d users cannot have %d messages in flight", n, count)
+	}
+	idle := make(chan [2]*user, max(count, n))
+	for i := range cap(idle) {
+		idle <- [2]*user{w.users[i%n], w.users[(i+1+i/n)%n]}
+	}
+	return idle, nil
+}
+
+// Start runs a load until w.stop is called. A conversation has one message in flight at a time, so that a system
+// cannot save work by merging read markers or receipts.
+func (w *workload) start(l load) error {
+	if !slices.Contains([]retryPolicy{backoff, drop, constant, immediate}, l.Retry) {
+		return fmt.Errorf("unknown retry policy %q", l.Retry)
+	}
+	idle, err := w.conversations(l.InFlight)
+	if err != nil {
+		return err
+	}
+	w.stop()
+	w.policy.Store(l.Retry)
+	ctx, abandon := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	var isStopped atomic.Bool
+	chat := func(due time.Time) {
+		pair := <-idle
+		w.exchange(ctx, due, pair[0], "", pair[1])
+		idle <- pair
+	}
+	if l.Rate > 0 {
+		running.Go(func() { w.offer(l, &isStopped, &running, chat) })
+	} else {
+		for range l.InFlight {
+			running.Go(func() {
+				for !isStopped.Load() {
+					w.meter.offered()
+					chat(time.Now())
+				}
+			})
+		}
+	}
+	w.stop = func() {
+		isStopped.Store(true)
+		w.policy.Store(backoff) // the remaining messages must complete even if retries had caused a collapse
+		w.drain(&running, abandon)
+	}
+	return nil
+}
+
+// Offer starts messages at a constant rate.
+func (w *workload) offer(l load, isStopped *atomic.Bool, running *sync.WaitGroup, chat func(due time.Time)) {
+	slots := make(chan struct{}, l.InFlight)
+	began := time.Now()
+	for count := 0.0; !isStopped.Load(); count++ {
+		due := began.Add(time.Duration(count / l.Rate * float64(time.Second)))
+		time.Sleep(time.Until(due))
+		w.meter.offered()
+		select {
+		case slots <- struct{}{}:
+			running.Go(func() { chat(due); <-slots })
+		default:
+			w.meter.skipped()
+		}
+	}
+}
+
+// Drain waits for the running messages, and abandons them if none is delivered or completed within the patience.
+func (w *workload) drain(running *sync.WaitGroup, abandon context.CancelFunc) {
+	defer abandon()
+	done := make(chan struct{})
+	go func() { running.Wait(); close(done) }()
+	for before := -1; ; {
+		if now := w.meter.progress(); now == before {
+			abandon()
+		} else {
+			before = now
+		}
+		select {
+		case <-done:
+			return
+		case <-time.After(w.patience):
+		}
+	}
+}
+
+func (w *workload) createGroup(size int) error {
+	if size < 2 || size > w.active {
+		return fmt.Errorf("the number of members must be between 2 and %d", w.active)
+	}
+	w.group, w.members = "group-"+rand.Text()[:8], w.users[:size]
+	return w.prepare(w.members, func(ctx context.Context, u *user) error {
+		return u.retry(ctx, false, func() error { return u.device.join(ctx, w.group, w.members) })
+	})
+}
+
+func (w *workload) broadcast() error {
+	if w.group == "" {
+		return errors.New("there is no group")
+	}
+	w.stop()
+	ctx, abandon := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	w.meter.offered()
+	running.Go(func() { w.exchange(ctx, time.Now(), w.members[0], w.group, w.members[1:]...) })
+	w.drain(&running, abandon)
+	return nil
+}

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// FaultySystem delivers from memory, and passes one delivery through a fault.
+type faultySystem struct {
+	// Whether the fault affects a read receipt or a message. It is the third of its kind for user0.
+	hitsReceipt bool
+	fault       func(d delivery) []delivery
+	seen        int
+	// The sequence numbers leave gaps, so that a fault can assign others.
+	seq   uint64
+	mutex sync.Mutex
+}
+
+type faultyDevice struct {
+	*user
+	system *faultySystem
+}
+
+func (d faultyDevice) receive() error {
+	d.connected()
+	runtime.Goexit() // the connection never ends
+	return nil
+}
+
+func (d faultyDevice) send(_ context.Context, m *message) error {
+	time.Sleep(time.Millisecond)
+	for _, recipient := range m.recipients {
+		d.system.enqueue(recipient, d.id, m.payload)
+	}
+	return nil
+}
+
+func (d faultyDevice) markRead(_ context.Context, read delivery) error {
+	all := d.workload.users
+	sender := all[slices.IndexFunc(all, func(u *user) bool { return u.id == read.sender })]
+	d.system.enqueue(sender, d.id, receiptFor(read))
+	return nil
+}
+
+func (faultyDevice) join(context.Context, string, []*user) error { return nil }
+
+func (s *faultySystem) enqueue(to *user, sender string, data []byte) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.seq += 10
+	deliveries := []delivery{publication("", s.seq, sender, data)}
+	if to.index == 0 && deliveries[0].isReceipt == s.hitsReceipt {
+		if s.seen++; s.seen == 3 {
+			deliveries = s.fault(deliveries[0])
+		}
+	}
+	for _, d := range deliveries {
+		to.deliver(d)
+	}
+}
+
+func TestVerification(t *testing.T) {
+	withSeq := func(d delivery, seq uint64) delivery { d.seq = seq; return d }
+	cases := map[string]struct {
+		fault func(delivery) []delivery
+		want  verdict
+	}{
+		"none":        {func(d delivery) []delivery { return []delivery{d} }, verdict{}},
+		"loss":        {func(delivery) []delivery { return nil }, verdict{Lost: 1, Unfinished: 1}},
+		"duplication": {func(d delivery) []delivery { return []delivery{d, withSeq(d, d.seq+1)} }, verdict{Duplicated: 1}},
+		"redelivery":  {func(d delivery) []delivery { return []delivery{d, d} }, verdict{Redelivered: 1}},
+		"reordering":  {func(d delivery) []delivery { return []delivery{withSeq(d, 1)} }, verdict{Reordered: 1}},
+	}
+	for name, each := range cases {
+		for _, hitsReceipt := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/receipt=%t", name, hitsReceipt), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					if got := chatThrough(t, &faultySystem{hitsReceipt: hitsReceipt, fault: each.fault}); got != each.want {
+						t.Errorf("got %+v, want %+v", got, each.want)
+					}
+				})
+			})
+		}
+	}
+}
+
+func chatThrough(t *testing.T, s *faultySystem) verdict {
+	w := newWorkload(256)
+	for i := range 5 {
+		w.addUser(fmt.Sprint("user", i), "", func(u *user) device { return faultyDevice{u, s} })
+	}
+	for _, c := range []command{{Do: "connect", Users: 5}, {Do: "start", load: load{InFlight: 3, Retry: backoff}}} {
+		if err := w.execute(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	time.Sleep(50 * time.Millisecond) // on the test's fake clock
+	w.stop()
+	return w.report().Verdict
+}
