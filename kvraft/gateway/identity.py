@@ -8,7 +8,10 @@ from contextlib import suppress
 import jwt
 from starlette.datastructures import Headers
 
+from kvraft.proxy.cells import claimed_user
 from kvraft.v1 import auth_pb2
+
+__all__ = ["WHO_AM_I", "claimed_user", "is_trusted_origin", "subject_of"]
 
 WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
 
@@ -19,14 +22,6 @@ def subject_of(token: str, verified: auth_pb2.WhoAmIResponse) -> tuple[str, str]
     with suppress(jwt.PyJWTError):  # a service token
         device_id = str(jwt.decode(token, options={"verify_signature": False}).get("dev", ""))
     return verified.principal, device_id
-
-
-def claimed_user(token: str) -> str:
-    """Returns the user that a JWT names, or "". It is not verified, so use it only to choose a route."""
-    with suppress(jwt.PyJWTError, UnicodeError, RecursionError):  # a service token, or a malformed one
-        user_id = jwt.decode(token, options={"verify_signature": False}).get("sub")
-        return user_id.encode().decode() if isinstance(user_id, str) else ""
-    return ""
 
 
 def is_trusted_origin(headers: Headers, origins: Collection[str]) -> bool:

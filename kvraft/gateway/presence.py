@@ -1,5 +1,5 @@
-"""Presence subscriptions for event streams and WebSockets. They fail over between nodes, and repeat the
-complete state when they do."""
+"""Presence subscriptions for event streams and WebSockets. They fail over between nodes and cells, and repeat
+the complete state when they do."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import grpc.aio
 
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unavailable
+from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.following import SILENCE_S_MAX
 from kvraft.client.wire.status import error_of_attempt
@@ -23,16 +24,17 @@ WATCH_PRESENCE = session_pb2.DESCRIPTOR.services_by_name["SessionService"].metho
 async def updates(caller: Caller, request: session_pb2.WatchPresenceRequest) -> AsyncGenerator[bytes, None]:
     """Yields each non-empty response as JSON. Raises KvraftError."""
     method = method_of(WATCH_PRESENCE)
-    with caller.waiting() as way:
-        attempts = way.failover.attempts()
+    with caller.waiting(request.viewer_id) as way:
+        attempts = Attempts(way.node, way.failover.pacing)
         while True:
             endpoint = await attempts.next()
             call, timeout_s, has_started = endpoint.stream(method, request), attempts.time_s, False
             try:
-                while isinstance(response := await answer(call.read(), timeout_s), WatchPresenceResponse):
-                    timeout_s, has_started = SILENCE_S_MAX, True
-                    if response.presences:
-                        yield json_of(response)
+                with way.on_outage(call.cancel):
+                    while isinstance(response := await answer(call.read(), timeout_s), WatchPresenceResponse):
+                        timeout_s, has_started = SILENCE_S_MAX, True
+                        if response.presences:
+                            yield json_of(response)
                 attempts.failed(Unavailable("the node ended the stream", reason=Reason.CONNECTION_LOST.name))
             except grpc.aio.AioRpcError as status:
                 attempts.failed(error_of_attempt(status, method, endpoint.address))

@@ -38,7 +38,6 @@ from kvraft.gateway.grpc_frames import (
     trailers,
     trailers_of,
 )
-from kvraft.gateway.identity import claimed_user
 from kvraft.gateway.metrics import METHOD
 from kvraft.proxy.backend import Caller, KnownLeader
 from kvraft.proxy.budget import Upload
@@ -70,7 +69,7 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
         token = token_of(headers)
         caller = await shared.backend.caller(token, scope[METHOD])
         with (
-            caller.waiting(claimed_user(token) if path in _FOR_LEADER else "") as way,
+            caller.waiting(path=path) as way,
             shared.streams.open("grpc") as end,
         ):
             route = way.leader if path in _FOR_LEADER else way.media if path in _FOR_MEDIA else way.node

@@ -13,7 +13,7 @@ from kvraft.api.addresses import is_loopback
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated
 from kvraft.client.wire.endpoint import is_local
-from kvraft.client.wire.routes import KnownLeader, find_serving
+from kvraft.client.wire.routes import KnownLeader
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.cache import Cache, Totals
 from kvraft.proxy.callers import Caller, Service, method_of
@@ -92,7 +92,7 @@ class Backend:
         key = hashlib.sha256(token.encode(errors="replace")).digest()
         caller = self._end_users.get(key)
         if caller is None:
-            caller = Caller(self._nodes, self.headers(token), self.policy.allowance(), self._cells)
+            caller = Caller(self._nodes, self.headers(token), self.policy.allowance(), self._cells, token)
             self._end_users[key] = caller
         self._recent[caller] = None
         self._recent.move_to_end(caller)
@@ -123,7 +123,15 @@ class Backend:
 
     async def is_connected(self) -> bool:
         """Returns whether a node answers."""
-        return await find_serving(self._nodes.current)
+        return await self._cells.is_connected()
+
+    def nodes_of_user(self, user_id: str, headers: Headers) -> Nodes:
+        """See `CellDirectory.nodes_of_user`."""
+        return self._cells.nodes_of_user(user_id, headers)
+
+    async def refresh_cells(self, headers: Headers) -> None:
+        """See `CellDirectory.refresh_cells`."""
+        await self._cells.refresh_cells(headers)
 
     def _new_service(self, token: str) -> Service:
         return Service(self._nodes, self.headers(token), self.policy.allowance(), self._cache, self._cells)

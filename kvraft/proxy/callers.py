@@ -7,9 +7,10 @@ End users are many and mostly idle: they make plain unary calls and hold nothing
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import grpc.aio
@@ -32,10 +33,10 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.batch_calls import BatchCalls
 from kvraft.proxy.cache import Cache
-from kvraft.proxy.cells import CellDirectory
+from kvraft.proxy.cells import CellDirectory, claimed_user, needs_home
 from kvraft.proxy.policy import Allowance
 from kvraft.proxy.pool import PooledFailover
-from kvraft.proxy.routing import Nodes, Way
+from kvraft.proxy.routing import AnyCell, Nodes, Way
 from kvraft.v1 import (
     cluster_pb2,
     common_pb2,
@@ -55,17 +56,35 @@ TOGETHER_BYTES_MAX = REQUEST_BYTES_MAX - 64
 _WAIT_S_MAX = 3_600.0
 _WAIT_PRECISION_S = 0.1
 _LONG_POLLS = (message_pb2.PullMessagesRequest, push_pb2.LeasePushEntriesRequest)
+_PUSH_FEED = (push_pb2.LeasePushEntriesRequest, push_pb2.AcknowledgePushEntriesRequest)
+_OF_MANY_USERS = (session_pb2.GetPresenceRequest, message_pb2.BatchSendMessagesRequest)
 
 
 class Caller:
     """The holder of one token."""
 
-    __slots__ = ("__weakref__", "_cells", "_headers", "_nodes", "_streams", "allowance", "under_way")
+    __slots__ = (
+        "__weakref__",
+        "_cells",
+        "_headers",
+        "_nodes",
+        "_streams",
+        "_token",
+        "_user_id",
+        "allowance",
+        "under_way",
+    )
 
     def __init__(
-        self, nodes: Nodes, headers: Headers, allowance: Allowance, cells: CellDirectory | None = None
+        self,
+        nodes: Nodes,
+        headers: Headers,
+        allowance: Allowance,
+        cells: CellDirectory | None = None,
+        token: str = "",
     ) -> None:
-        """Without `cells`, every request goes to `nodes`."""
+        """Without `cells`, every request goes to `nodes`. `token` is an end user's."""
+        self._token, self._user_id = token, ""
         self._nodes = nodes
         self._cells = cells
         self._headers = headers
@@ -85,17 +104,32 @@ class Caller:
         return await self._call_here(method, request, timeout_s)
 
     def _at_owner(self, method: MethodDescriptor, request: Message) -> Caller | None:
-        """Returns this caller at the cell that owns the request's data, if that saves a hop."""
-        if self._cells is None or self._cells.is_idle:
+        """Returns this caller at the cell that should get the request, unless that is its own."""
+        cells = self._cells
+        if cells is None or cells.is_idle:
             return None
-        owners = owners_of(method_of(method), request)
-        nodes = self._nodes_of(owners[0] if owners else "")
+        known = method_of(method)
+        if needs_home(known.path):
+            nodes = cells.home
+        elif (owners := owners_of(known, request)) and not isinstance(request, _OF_MANY_USERS):
+            nodes = self._nodes_of(owners[0])
+        elif cells.is_sharded:
+            choose = partial(self._nodes_of, self._own_user() or (owners[0] if owners else ""))
+            return _InAnyCell(choose, self._headers, self.allowance)
+        else:
+            nodes = self._nodes_of("")
         return None if nodes is self._nodes else self._at(nodes)
 
+    def _own_user(self) -> str:
+        """Returns the end user, whose cell gets the requests that name no owner."""
+        if self._token and self._cells is not None and self._cells.is_sharded:
+            self._token, self._user_id = "", claimed_user(self._token)
+        return self._user_id
+
     def _nodes_of(self, owner_id: str) -> Nodes:
-        if self._cells is None or not owner_id:
+        if self._cells is None:
             return self._nodes
-        return self._cells.nodes_of(owner_id, self._headers)
+        return self._cells.nodes_of(owner_id or self._own_user(), self._headers)
 
     def _at(self, nodes: Nodes) -> Caller:
         return Caller(nodes, self._headers, self.allowance)
@@ -143,27 +177,32 @@ class Caller:
         finally:
             self.under_way -= 1
 
-    def way(self, user_id: str = "", current: Way | None = None) -> Way:
-        """Returns the routes for a stream that does not count against the policy. With `user_id` they lead to
-        that user's cell. `current` is returned if it still does."""
+    def way(self, user_id: str = "", current: Way | None = None, path: str = "") -> Way:
+        """Returns the routes for a stream of the RPC `path` that does not count against the policy. They lead
+        to the cell of `user_id`, by default the end user's. `current` is returned if it still does."""
+        if self._cells is not None and needs_home(path):
+            return Way(self._cells.home, self._headers)
         nodes = self._nodes_of(user_id)
-        return current if current is not None and current.pool is nodes.streams else Way(nodes, self._headers)
+        if current is not None and current.pool is nodes.streams:
+            return current
+        return Way(nodes, self._headers, partial(self._nodes_of, user_id))
 
     @contextmanager
-    def waiting(self, user_id: str = "") -> Iterator[Way]:
+    def waiting(self, user_id: str = "", path: str = "") -> Iterator[Way]:
         """Counts a stream against the policy and yields its routes. Raises ResourceExhausted."""
         self.allowance.check_streams(self._streams)
         self._streams += 1
         self.under_way += 1
         try:
-            yield self.way(user_id)
+            yield self.way(user_id, path=path)
         finally:
             self._streams -= 1
             self.under_way -= 1
 
     async def stream(self, method: MethodDescriptor, request: Message) -> AsyncIterator[Message]:
         """Yields the parts of a long answer. Raises KvraftError."""
-        endpoint, known = await self.way().node.find(), method_of(method)
+        known = method_of(method)
+        endpoint = await self.way(path=known.path).node.find()
         call = endpoint.stream(known, request)
         try:
             with self.busy():
@@ -173,6 +212,25 @@ class Caller:
             raise error_of_attempt(status, known, endpoint.address) from None
         finally:
             call.cancel()
+
+
+class _InAnyCell(Caller):
+    """Makes one call that does not depend on the cell that receives it."""
+
+    __slots__ = ("_choose",)
+
+    def __init__(self, choose: Callable[[], Nodes], headers: Headers, allowance: Allowance) -> None:
+        super().__init__(choose(), headers, allowance)
+        self._choose = choose
+
+    @property
+    def failover(self) -> Failover:
+        return AnyCell(self._choose, self._headers)
+
+    async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
+        if isinstance(request, _PUSH_FEED) and not (request.HasField("request_id") or is_long_poll(request)):
+            request.request_id.idempotency_key = secrets.token_bytes(16)  # makes it safe to retry
+        return await self._call_here(method, request, timeout_s)
 
 
 class Service(Caller):
@@ -208,13 +266,13 @@ class Service(Caller):
         """Asks for one thing, which may take `timeout_s`, if that is given. Raises KvraftError."""
         self.under_way += 1  # as `busy`, which costs a tenth of a call
         try:
+            if (direct := self._at_owner(method, request)) is not None:
+                return await direct.call(method, request, timeout_s)
             if type(request) is kv_pb2.GetRequest:
                 if (cached := self._cache.answer(request)) is not None:
                     return cached
                 if not request.min_revision:
                     return await self._get(request, timeout_s)
-            if (direct := self._at_owner(method, request)) is not None:
-                return await direct.call(method, request, timeout_s)
             place = _places().get(type(request))
             if place is not None and _fits_pipeline(request):
                 return await self._write(method, place, request, timeout_s)

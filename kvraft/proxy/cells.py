@@ -1,30 +1,59 @@
-"""Finds the nodes of the cell that owns a user or group.
+"""Chooses the cell for a request.
 
-Every node serves every request, so this only saves a hop. No request waits for the shard map: until a cell
-has passed a probe, its requests go to the configured endpoints. The gateway has no permissions, so a refresh
-uses the token of the request that triggers it.
+Every node serves every request, so the owner's cell only saves a hop. No request waits for the shard map:
+until a cell has passed a probe, its requests go to the *home* cell, which is that of the configured
+endpoints. While the home cell is down, another cell stands in for it. The gateway has no permissions, so a
+refresh uses the token of the request that triggers it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import suppress
+
+import jwt
 
 from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_route import fetch_map
+from kvraft.client.wire.routes import find_serving
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
-from kvraft.v1 import cell_pb2
+from kvraft.v1.cell_pb2 import GetShardMapResponse
 
 REFRESH_S = 3.0
 UNSHARDED_REFRESH_S = 10.0
 RETRY_S = 0.2
-"""After a token was refused; the next caller's may be valid."""
+"""After no node returned a map; the next caller's token may be valid."""
+FETCH_S = 0.1
+"""The minimum interval between the fetches of `refresh`, and how long one waits for a second response."""
+CHECK_S = 0.25
+"""Between the health checks of the home cell. It is down after two have failed."""
+OTHER_CELLS_MAX = 3
+"""Asked for the map or their health at once, besides the home cell."""
+_OF_HOME = (
+    *(f"/kvraft.v1.{name}Service/" for name in ("Kv", "Lease", "Cluster")),
+    *(f"/kvraft.v1.AdminService/{name}" for name in ("CheckState", "GetErasure", "ListAuditEntries")),
+)
+
+
+def needs_home(path: str) -> bool:
+    """Returns whether an RPC describes or changes the cell that is called, or only cell 0 serves it."""
+    return path.startswith(_OF_HOME)
+
+
+def claimed_user(token: str) -> str:
+    """Returns the user that a JWT names, or "". It is not verified, so use it only to choose a route."""
+    with suppress(jwt.PyJWTError, UnicodeError, RecursionError):  # a service token, or a malformed one
+        user_id = jwt.decode(token, options={"verify_signature": False}).get("sub")
+        return user_id.encode().decode() if isinstance(user_id, str) else ""
+    return ""
 
 
 class CellDirectory:
@@ -36,76 +65,217 @@ class CellDirectory:
         self._tls = tls
         self._is_allowed = is_allowed
         self._map = ShardMap()
+        self.home = configured
+        """The configured endpoints. If they span several cells, only those of the lowest one."""
+        self.default = configured
+        """The home cell, or the one that stands in for it."""
+        self._cell_of_endpoint: dict[str, int] = {}
+        self._verified: dict[int, Nodes] = {}
+        """The cells whose addresses have led to them."""
         self._direct: dict[int, Nodes] = {}
-        """The cells that passed their last probe."""
-        self._known: dict[tuple[str, ...], Nodes] = {}
+        """Those that had a leader at their last probe."""
+        self._known = {frozenset(configured.calls.addresses): configured}
         """By addresses. Replaced entries stay open for their streams."""
-        self._due_s = -math.inf
-        self._refresh: asyncio.Task[None] | None = None
+        self._due_s = self._fetched_s = -math.inf
+        self._next_fetch: asyncio.Task[None] | None = None
+        self._monitor: asyncio.Task[None] | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def is_sharded(self) -> bool:
+        return self._map.is_sharded
 
     @property
     def is_idle(self) -> bool:
-        """Whether `nodes_of` would only return the configured endpoints."""
-        return not self._direct and time.monotonic() < self._due_s
+        """Whether every request goes to the configured endpoints, and no refresh is due."""
+        return self.home is self._configured and not self._map.cells and time.monotonic() < self._due_s
 
-    def nodes_of(self, owner_id: str, headers: Headers) -> Nodes:
-        """Returns the nodes for a user or group, and refreshes the map in the background if that is due."""
+    def refresh_if_due(self, headers: Headers) -> None:
+        """Fetches the map and probes the cells in the background."""
         if time.monotonic() >= self._due_s:
             self._due_s = math.inf
-            self._refresh = asyncio.create_task(self._run_refresh((*headers, (FIND_LEADER_HEADER, "1"))))
-        return self._direct.get(self._map.cell_of(owner_id), self._configured)
+            self._spawn(self._run_refresh((*headers, (FIND_LEADER_HEADER, "1"))))
+
+    def nodes_of(self, owner_id: str, headers: Headers) -> Nodes:
+        """Returns the nodes for a user or group: its own cell's if they have a leader, else `default`."""
+        self.refresh_if_due(headers)
+        nodes = self._direct.get(self._map.cell_of(owner_id)) if owner_id else None
+        return self.default if nodes is None or nodes is self.home else nodes
+
+    def nodes_of_user(self, user_id: str, headers: Headers) -> Nodes:
+        """Returns the owning cell by the latest known map, even during an election or an outage. Returns
+        `home` if the cluster is not sharded, or that cell has never been reached."""
+        self.refresh_if_due(headers)
+        return self._verified.get(self._map.cell_of(user_id), self.home)
+
+    async def refresh_cells(self, headers: Headers) -> None:
+        """Fetches the map from any cell that responds. Concurrent callers share one fetch, which starts
+        after their calls and at least `FETCH_S` after the previous one."""
+        if self._next_fetch is None:
+            self._next_fetch = self._spawn(self._fetch_soon((*headers, (FIND_LEADER_HEADER, "1"))))
+        await asyncio.wait((self._next_fetch,))
+
+    async def is_connected(self) -> bool:
+        """Returns whether a node of any cell responds."""
+        if await find_serving(self.default.current):
+            return True
+        return any(await asyncio.gather(*(nodes.is_serving() for nodes in self._others())))
 
     async def close(self) -> None:
         """Closes the connections to the cells."""
-        if self._refresh is not None:
-            self._refresh.cancel()
-            await asyncio.wait((self._refresh,))
+        while self._tasks:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.wait(self._tasks)
         self._due_s = math.inf
         for nodes in self._known.values():
-            await nodes.close()
+            if nodes is not self._configured:
+                await nodes.close()
+
+    def _spawn(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _nodes_at(self, addresses: Iterable[str]) -> Nodes:
+        addresses = tuple(addresses)
+        if (key := frozenset(addresses)) not in self._known:
+            self._known[key] = Nodes(",".join(addresses), self._tls, self._configured.calls.timeout_s)
+        return self._known[key]
+
+    # --- the map --------------------------------------------------------------------------------
 
     async def _run_refresh(self, headers: Headers) -> None:
         interval_s = RETRY_S
         try:
-            response = await self._fetch(headers)
-            if isinstance(response, Unauthenticated):
-                return
-            if response is not None and response.shard_map.owners:
-                self._map = ShardMap.of(response.shard_map)
-            cells = [cell for cell in self._map.live_cells if cell.cell_id in self._map.owners]
-            found = await asyncio.gather(*(self._probe(cell, headers) for cell in cells))
-            self._direct = {cell.cell_id: nodes for cell, nodes in zip(cells, found, strict=True) if nodes}
-            interval_s = REFRESH_S if self._map.is_sharded else UNSHARDED_REFRESH_S
+            if await self._fetch(headers):
+                await asyncio.gather(*(self._probe(cell, headers) for cell in self._map.live_cells))
+                interval_s = REFRESH_S if self._map.is_sharded else UNSHARDED_REFRESH_S
         finally:
             self._due_s = time.monotonic() + interval_s
 
-    async def _fetch(self, headers: Headers) -> cell_pb2.GetShardMapResponse | Unauthenticated | None:
-        for endpoint in self._configured.current.endpoints:
-            response = await fetch_map(self._configured.calls.endpoint(endpoint.address, headers))
-            if isinstance(response, cell_pb2.GetShardMapResponse | Unauthenticated):
-                return response
-        return None
+    async def _fetch_soon(self, headers: Headers) -> None:
+        await asyncio.sleep(max(0.0, self._fetched_s + FETCH_S - time.monotonic()))
+        self._next_fetch, self._fetched_s = None, time.monotonic()
+        await self._fetch(headers)
+        new = [cell for cell in self._map.live_cells if cell.cell_id not in self._verified]
+        if probes := [self._spawn(self._probe(cell, headers)) for cell in new]:
+            await asyncio.wait(probes, timeout=FETCH_S)
 
-    async def _probe(self, cell: Cell, headers: Headers) -> Nodes | None:
-        """Returns the nodes of a cell, if they are reachable, have a leader and belong to this cluster."""
-        addresses = cell.endpoints
-        if not addresses or not all(map(self._is_allowed, addresses)):
-            return None
-        if set(addresses) == set(self._configured.calls.addresses):
-            return None
-        if addresses not in self._known:
-            self._known[addresses] = Nodes(",".join(addresses), self._tls, self._configured.calls.timeout_s)
-        nodes = self._known[addresses]
-        responses = await asyncio.gather(
-            *(fetch_map(nodes.calls.endpoint(each, headers)) for each in addresses)
+    async def _fetch(self, headers: Headers) -> bool:
+        """Asks the configured endpoints and some other cells. Returns False if the token may be at fault."""
+        sources = [self._configured, *self._others()]
+        by_address = {address: nodes for nodes in sources for address in nodes.calls.addresses}
+        outcomes, responded = list[GetShardMapResponse | KvraftError](), asyncio.Event()
+
+        async def ask(address: str, nodes: Nodes) -> None:
+            response = await fetch_map(nodes.calls.endpoint(address, headers))
+            outcomes.append(response)
+            if isinstance(response, GetShardMapResponse):
+                self._learn(address, response)
+            if len(outcomes) == len(by_address) or isinstance(response, GetShardMapResponse):
+                responded.set()
+
+        asked = [self._spawn(ask(*each)) for each in by_address.items()]
+        await responded.wait()
+        await asyncio.wait(asked, timeout=FETCH_S)  # the first copy may be stale, but a node may hang
+        has_map = any(isinstance(each, GetShardMapResponse) for each in outcomes)
+        return has_map or not any(isinstance(each, Unauthenticated) for each in outcomes)
+
+    def _learn(self, address: str, response: GetShardMapResponse) -> None:
+        shard_map, is_configured = (
+            ShardMap.of(response.shard_map),
+            address in self._configured.calls.addresses,
         )
-        reached = [each for each in responses if not isinstance(each, KvraftError)]
-        is_this_cell = all(
-            each.cell_id == cell.cell_id and _share_cell_0(ShardMap.of(each.shard_map).cells, self._map.cells)
-            for each in reached
+        if is_configured:
+            self._cell_of_endpoint[address] = response.cell_id
+        header = response.header
+        # A restore can lower the version, so the leader of cell 0 is always right.
+        is_current = shard_map.version >= self._map.version or (
+            not response.cell_id and header.leader_id == header.member_id
         )
-        return nodes if is_this_cell and any(each.header.leader_id for each in reached) else None
+        if shard_map.owners and is_current and (is_configured or self._is_of_cluster(shard_map)):
+            self._map = shard_map
+        self._choose_home()
+        if self._map.is_sharded and self._monitor is None:
+            self._monitor = self._spawn(self._watch_home())
 
+    def _choose_home(self) -> None:
+        listed = {address: cell.cell_id for cell in self._map.cells for address in cell.endpoints}
+        cell_ids, addresses = listed | self._cell_of_endpoint, self._configured.calls.addresses
+        lowest = min((cell_ids[each] for each in addresses if each in cell_ids), default=0)
+        home = self._nodes_at(each for each in addresses if cell_ids.get(each, lowest) == lowest)
+        if home is not self.home:
+            self.home = home
+            self._use(home)
 
-def _share_cell_0(cells: Sequence[Cell], others: Sequence[Cell]) -> bool:
-    return bool(cells) and not set(cells[0].endpoints).isdisjoint(others[0].endpoints)
+    def _is_of_cluster(self, shard_map: ShardMap) -> bool:
+        """Addresses can be reused, so those of cell 0 identify the cluster."""
+        cells, own = shard_map.cells, self._map.cells
+        return bool(cells and own) and not set(cells[0].endpoints).isdisjoint(own[0].endpoints)
+
+    async def _probe(self, cell: Cell, headers: Headers) -> None:
+        """Finds out whether the addresses of a cell lead to it, and whether it has a leader."""
+        cell_id, addresses = cell.cell_id, cell.endpoints
+        is_home = set(addresses) == set(self.home.calls.addresses)
+        if not is_home and not (addresses and all(map(self._is_allowed, addresses))):
+            self._forget(cell_id)
+            return
+        nodes = self._nodes_at(addresses)
+        if is_home:
+            self._verified[cell_id] = self._direct[cell_id] = nodes
+            return
+        has_leader = False
+        asked = [asyncio.create_task(fetch_map(nodes.calls.endpoint(each, headers))) for each in addresses]
+        try:
+            for answered in asyncio.as_completed(asked):
+                if isinstance(response := await answered, KvraftError):
+                    continue
+                if response.cell_id != cell_id or not self._is_of_cluster(ShardMap.of(response.shard_map)):
+                    self._forget(cell_id)
+                    return
+                self._verified[cell_id] = nodes
+                if response.header.leader_id:
+                    self._direct[cell_id], has_leader = nodes, True
+        finally:
+            for task in asked:
+                task.cancel()
+        if not has_leader:
+            self._direct.pop(cell_id, None)
+
+    def _forget(self, cell_id: int) -> None:
+        self._verified.pop(cell_id, None)
+        self._direct.pop(cell_id, None)
+
+    # --- an outage of the home cell -------------------------------------------------------------
+
+    def _others(self) -> list[Nodes]:
+        live = (self._verified.get(cell.cell_id) for cell in self._map.live_cells)
+        others = [nodes for nodes in live if nodes is not None and nodes is not self.home]
+        return random.sample(others, min(len(others), OTHER_CELLS_MAX))
+
+    async def _watch_home(self) -> None:
+        """Health checks need no token, so this also works while no request arrives."""
+        has_failed = False
+        while True:
+            await asyncio.sleep(CHECK_S)
+            home = self.home
+            is_serving = await home.is_serving()
+            if is_serving and home is self.home:
+                self._use(home)
+            elif has_failed and (self.default is home or not await self.default.is_serving()):
+                await self._find_substitute()
+            has_failed = not is_serving
+
+    async def _find_substitute(self) -> None:
+        for nodes in self._others():
+            if await nodes.is_serving():
+                self._use(nodes)
+                return
+
+    def _use(self, default: Nodes) -> None:
+        previous, self.default = self.default, default
+        is_back = default is self.home and previous is not self._configured
+        if default is not previous and not is_back:
+            previous.interrupt_streams()

@@ -1,4 +1,4 @@
-"""Chooses the node for a stream. All callers share what is known about the leader and about healthy nodes, so
+"""Chooses a node within a cell. All callers share what is known about the leader and about healthy nodes, so
 the cost of discovery does not grow with their number."""
 
 from __future__ import annotations
@@ -7,13 +7,17 @@ import asyncio
 import copy
 import itertools
 import math
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, Unavailable
+from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import Leader
-from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving
+from kvraft.client.wire.pacing import Pacing
+from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving, health_of
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.pool import FIXED_WINDOW, Pool, PooledFailover, headers_for
 from kvraft.tls.files import TlsFiles
@@ -46,6 +50,8 @@ class Nodes:
         count = len(self.calls.addresses)
         self._healthy = [HealthyNode(self.calls, (index + 1) % count) for index in range(count)]
         self._opened = itertools.count()
+        self.on_outage: set[Callable[[], object]] = set()
+        """Each ends a stream that can continue in another cell."""
 
     def to_leader(self, headers: Headers) -> KnownLeader:
         """Returns a caller's route to the leader."""
@@ -54,6 +60,16 @@ class Nodes:
     def assign(self) -> HealthyNode:
         """Returns the node for a new stream."""
         return self._healthy[next(self._opened) // STREAMS_PER_TURN % len(self._healthy)]
+
+    async def is_serving(self) -> bool:
+        """Returns whether any node is serving. It asks the others only if the current one is not."""
+        current, *others = self.current.endpoints
+        return bool(await health_of(current)) or any(await asyncio.gather(*map(health_of, others)))
+
+    def interrupt_streams(self) -> None:
+        """Calls `on_outage`, because nodes that hang end no stream."""
+        for interrupt in list(self.on_outage):
+            interrupt()
 
     async def close(self) -> None:
         """Closes all connections."""
@@ -142,17 +158,73 @@ class HealthyNode:
             self._checked_s = -math.inf
 
 
+class _ChosenNode:
+    """A healthy node of the cell that `choose` returns at each attempt."""
+
+    __slots__ = ("_choose", "_healthy", "nodes")
+
+    def __init__(self, nodes: Nodes, healthy: HealthyNode, choose: Callable[[], Nodes] | None) -> None:
+        self.nodes = nodes
+        self._healthy = healthy
+        self._choose = choose
+
+    @property
+    def failover(self) -> Failover:
+        return self._healthy.failover
+
+    async def find(self) -> str:
+        if self._choose is not None and (nodes := self._choose()) is not self.nodes:
+            self.nodes, self._healthy = nodes, nodes.assign()
+        return await self._healthy.find()
+
+    def forget(self, address: str) -> None:
+        self._healthy.forget(address)
+
+
+class AnyCell(PooledFailover):
+    """The failover of a unary call that any cell serves equally well. It outlasts the outage of one."""
+
+    __slots__ = ("_route",)
+
+    def __init__(self, choose: Callable[[], Nodes], headers: Headers) -> None:
+        nodes = choose()
+        super().__init__(nodes.calls, headers)
+        self._route = KnownNode(_ChosenNode(nodes, nodes.assign(), choose), nodes.calls, headers)
+
+    async def find(self) -> Endpoint:
+        return await self._route.find()
+
+    def leave(self, endpoint: Endpoint) -> None:
+        self._route.leave(endpoint)
+
+    def pacing(self) -> Pacing:
+        # At least two: a node that hangs must leave time for another cell.
+        return Pacing(self.timeout_s, max(2, len(self._endpoints)), self.rng)
+
+
 class Way:
     """The routes of one stream."""
 
-    __slots__ = ("headers", "leader", "media_pool", "node", "pool")
+    __slots__ = ("_chosen", "headers", "leader", "media_pool", "node", "pool")
 
-    def __init__(self, nodes: Nodes, headers: Headers) -> None:
+    def __init__(self, nodes: Nodes, headers: Headers, choose: Callable[[], Nodes] | None = None) -> None:
+        """With `choose`, `node` and `media` leave `nodes` as soon as it returns others."""
         self.pool = nodes.streams
         self.media_pool = nodes.media
         self.headers = headers
         self.leader = nodes.to_leader(headers)
-        self.node = KnownNode(nodes.assign(), nodes.streams, headers)
+        self._chosen = _ChosenNode(nodes, nodes.assign(), choose)
+        self.node = KnownNode(self._chosen, nodes.streams, headers)
+
+    @contextmanager
+    def on_outage(self, interrupt: Callable[[], object]) -> Iterator[None]:
+        """Calls `interrupt` if another cell takes over from the one that `node` has just found."""
+        callbacks = self._chosen.nodes.on_outage
+        callbacks.add(interrupt)
+        try:
+            yield
+        finally:
+            callbacks.discard(interrupt)
 
     @property
     def media(self) -> KnownNode:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import signal
 import socket
 import time
@@ -17,7 +18,7 @@ import pytest
 from kvraft.client import SyncClient
 from tests.cli.served import run_at
 from tests.cluster.cells import Cells
-from tests.cluster.fronts import EVENTS, Answer, Front, bearer, secured_front
+from tests.cluster.fronts import EVENTS, Answer, Front, bearer, front, secured_front
 from tests.cluster.harness import PATIENCE_S, tls_flags, until
 from tests.cluster.test_gateway_end_users import inbox, next_event
 
@@ -207,6 +208,82 @@ def test_a_logout_in_one_cell_ends_calls_and_streams_in_another(site: Site, faul
                 assert site.run(site.cells.statuses())[2].outbox_entries == 0
             sessions = site.get(site.token(friend), f"/v1/sessions?userId={friend}")
             assert (sessions["sessions"], sessions["unavailableCellIds"]) == ([], [])
+
+
+def use_everything(site: Site, gateway: Front, ann: str, bob: str) -> None:
+    """Makes the requests that name no single user, and a service's first write."""
+    as_ann = bearer(site.token(ann))
+
+    def ask(verb: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Answer:
+        answer = gateway.ask(verb, path, body, headers)
+        assert answer.status in (200, 201), (path, answer.body)
+        return answer
+
+    ask("POST", "/v1/pushEntries:lease", {})
+    ask("GET", "/readyz")
+    assert ask("POST", "/v1/tickets", headers=as_ann).json["ticket"]
+    assert ask("GET", "/v1/me", headers=as_ann).json["principal"] == f"user:{ann}"
+    upload = f"/v1/users/{ann}/media?sha256={hashlib.sha256(b'photo').hexdigest()}"
+    media_id = ask("POST", upload, b"photo", as_ann).json["media"]["mediaId"]
+    assert ask("GET", f"/v1/users/{ann}/media/{media_id}/content", headers=as_ann).body == b"photo"
+    message = {"messageId": media_id, "senderId": ann, "contentType": "CONTENT_TYPE_TEXT"}
+    requests = [{"message": message | {"userId": each}} for each in (ann, bob)]
+    results = ask("POST", "/v1/messages:batchSend", {"requests": requests}).json["results"]
+    assert ["error" in each for each in results] == [False, False]
+    queues = ask("GET", "/v1/queues?allowPartial=true&pageSize=1000").json["queues"]
+    assert {ann, bob} <= {each["userId"] for each in queues}
+    ask("POST", f"/v1/users/{bob}:revokeSessions", {})
+    ask("PUT", f"/v1/users/{bob}/blocked/mallory", {})
+
+
+@pytest.mark.parametrize("fault", ["dead", pytest.param("hanging", marks=pytest.mark.nightly)])
+def test_users_of_other_cells_do_not_notice_an_outage_of_cell_0(site: Site, fault: str) -> None:
+    ann, bob, leaver = (site.user(cell_id, f"{fault}-home-{n}") for n, cell_id in enumerate((1, 2, 2)))
+    home, token = site.cells[0], site.token(leaver)
+    site.service.media.upload(ann, b"photo")  # the cluster's first upload records the store in cell 0
+    listed = f"{home.endpoints},{site.cells[1].endpoints}"
+    with secured_front(home, "--timeout=10") as gateway, ExitStack() as streams:
+        through = Site(site._runner, site.cells, gateway, site.service)
+        # The gateway's first request: it has no map yet, so this stream starts in cell 0.
+        watch = streams.enter_context(through.stream(token, f"/v1/presence:watch?userIds={bob}"))
+        next_event(watch)
+        status = "/v1/status"
+        cluster_id = gateway.ask("GET", status).json["header"]["clusterId"]
+        revision = site.service.kv.put(b"chat/home", b"").header.revision
+        # Each cell has its own cluster ID.
+        until(
+            lambda: through.get(site.token(ann), "/v1/me")["header"]["clusterId"] != cluster_id,
+            "the gateway has the map",
+        )
+        with site.fault(fault, 0):
+            use_everything(site, gateway, ann, bob)
+            assert presences(next_event(watch)) == {bob: (False, False)}, "it continues in another cell"
+            assert gateway.ask("POST", f"/v1/users/{leaver}:revokeSessions", {}).status == 200
+            assert b"SESSION_REVOKED" in watch.read()
+
+            late = streams.enter_context(front(listed, "--timeout=10", *tls_flags(home.tls)))
+            late.token = gateway.token
+            until(lambda: late.ask("GET", "/readyz").status == 200, "the new gateway is ready")
+            through = Site(site._runner, site.cells, late, site.service)
+            through.get(site.token(ann), "/v1/me")
+            use_everything(site, late, ann, bob)
+
+            own = streams.enter_context(
+                SyncClient(site.cells[1].endpoints, tls=home.tls, token=site.token(ann))
+            )
+            own.messages.send(ann, to=bob, payload=b"hello")
+            backend = streams.enter_context(
+                SyncClient(
+                    site.cells[1].endpoints,
+                    tls=home.tls,
+                    token=home.service_token,
+                    timeout_s=PATIENCE_S,
+                    direct_routing=False,
+                )
+            )
+            backend.sessions.register_device(ann, "laptop")
+        assert backend.kv.put(b"chat/home", b"").header.revision > revision, "it registers again"
+        assert late.ask("GET", status).json["header"]["clusterId"] == cluster_id
 
 
 def test_an_idle_reader_outside_cell_0_keeps_its_session_quietly(site: Site) -> None:

@@ -222,10 +222,21 @@ def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
 def test_a_further_cell_restarts_no_existing_node() -> None:
     secured = "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1"
     one, two, three = (rendered_with(secured, f"cells={count}") for count in (1, 2, 3))
-    assert [name for name in one if one[name] != two[name]] == ["NetworkPolicy/chat"]
+    changed = {name for name in one if one[name] != two[name]}
+    assert changed == {"NetworkPolicy/chat", "Deployment/chat-gateway"}
     assert two.items() <= three.items()
     assert "*.chat-cell2-nodes.messages.svc" in three["Certificate/chat-cell2-peers"]["spec"]["dnsNames"]
     assert "Certificate/chat-cell2-gateway" not in three
+
+
+@needs_helm
+def test_the_gateway_lists_the_nodes_of_a_second_cell() -> None:
+    found = rendered_with("gateway.replicas=1,cells=3,perCell.1.founders=5")
+    (gateway,) = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"]
+    assert gateway["env"][0]["value"].split(",") == [
+        *(f"chat-{pod}.chat-nodes.messages.svc:7001" for pod in range(1, 4)),
+        *(f"chat-cell1-{pod}.chat-cell1-nodes.messages.svc:7001" for pod in range(1, 6)),
+    ]
 
 
 @needs_helm

@@ -92,20 +92,26 @@ class KnownNode:
         self.healthy.forget(endpoint.address)
 
 
+async def health_of(endpoint: Endpoint) -> bool | None:
+    """Returns whether a node is serving, or None if it does not respond."""
+    call = endpoint.relay(_HEALTH, (), HEALTH_S)
+    # Writing to a call that has already timed out raises one of the last two.
+    with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError, grpc.aio.InternalError):
+        await call.write(health_pb2.HealthCheckRequest().SerializeToString())
+        await call.done_writing()
+        if isinstance(answer := await call.read(), bytes):
+            health = health_pb2.HealthCheckResponse.FromString(answer)
+            return health.status == health_pb2.HealthCheckResponse.SERVING
+    return None
+
+
 async def find_serving(failover: Failover) -> bool:
     """Goes on to a node that serves, if there is one. Returns whether any answers."""
     answers = False
     for _ in failover.addresses:
         endpoint = failover.endpoint
-        call = endpoint.relay(_HEALTH, (), HEALTH_S)
-        # Writing to a call that has already timed out raises one of the last two.
-        with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError, grpc.aio.InternalError):
-            await call.write(health_pb2.HealthCheckRequest().SerializeToString())
-            await call.done_writing()
-            if isinstance(answer := await call.read(), bytes):
-                health = health_pb2.HealthCheckResponse.FromString(answer)
-                if health.status == health_pb2.HealthCheckResponse.SERVING:
-                    return True
-                answers = True
+        if is_serving := await health_of(endpoint):
+            return True
+        answers |= is_serving is not None
         failover.leave(endpoint)
     return answers
