@@ -52,7 +52,9 @@ class ClientServiceServicer:
     """
 
     def RegisterClient(self, request, context):
-        """Allocates a client ID. A retry allocates a second ID, and the unused one expires.
+        """Allocates a client ID. A retry allocates a second ID, and the unused one expires. While
+        cell 0 of a sharded cluster is down, the ID is not stored: it is valid for user data, and other
+        writes fail with UNKNOWN_CLIENT until the client registers again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -31,7 +31,9 @@ const (
 //
 // Registers clients so that writes with a request ID are applied exactly once.
 type ClientServiceClient interface {
-	// Allocates a client ID. A retry allocates a second ID, and the unused one expires.
+	// Allocates a client ID. A retry allocates a second ID, and the unused one expires. While
+	// cell 0 of a sharded cluster is down, the ID is not stored: it is valid for user data, and other
+	// writes fail with UNKNOWN_CLIENT until the client registers again.
 	RegisterClient(ctx context.Context, in *RegisterClientRequest, opts ...grpc.CallOption) (*RegisterClientResponse, error)
 	// Deletes a client's registration and stored responses. An unknown ID is not an error.
 	UnregisterClient(ctx context.Context, in *UnregisterClientRequest, opts ...grpc.CallOption) (*UnregisterClientResponse, error)
@@ -71,7 +73,9 @@ func (c *clientServiceClient) UnregisterClient(ctx context.Context, in *Unregist
 //
 // Registers clients so that writes with a request ID are applied exactly once.
 type ClientServiceServer interface {
-	// Allocates a client ID. A retry allocates a second ID, and the unused one expires.
+	// Allocates a client ID. A retry allocates a second ID, and the unused one expires. While
+	// cell 0 of a sharded cluster is down, the ID is not stored: it is valid for user data, and other
+	// writes fail with UNKNOWN_CLIENT until the client registers again.
 	RegisterClient(context.Context, *RegisterClientRequest) (*RegisterClientResponse, error)
 	// Deletes a client's registration and stored responses. An unknown ID is not an error.
 	UnregisterClient(context.Context, *UnregisterClientRequest) (*UnregisterClientResponse, error)
