@@ -121,6 +121,19 @@ NACK_DELAY_S_MAX = 3_600
 NACK_REASON_BYTES_MAX = 256
 """Maximum size of the reason in a negative acknowledgement."""
 
+# --- Device connections ---
+
+FRAME_BYTES_MAX = 1 << 20
+"""Maximum size of a frame from a device."""
+FRAME_CALLS_MAX = 128
+"""Maximum calls in a frame."""
+DEVICE_CALLS_MAX = 16
+"""Calls of a connection that run at a time. Further ones wait, and the connection is not read meanwhile."""
+MULTIPLEX_COMMANDS_MAX = 256
+"""Maximum commands in a request from a gateway to a node."""
+MULTIPLEX_OPENING_MAX = 64
+"""Devices that a gateway connects to one cell at a time."""
+
 # --- History and push ---
 
 HISTORY_AGE_MS_DEFAULT = 366 * DAY_MS

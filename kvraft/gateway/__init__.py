@@ -14,6 +14,7 @@ It is stateless and has no permissions of its own: each client's credentials are
     streams          SSE streams of key changes, messages and presence
     reader_sessions  sessions for devices that read over SSE
     presence         presence subscriptions that fail over
+    devices          the device protocol: one connection for everything that a phone or browser does
     sockets          message delivery, acknowledgement and presence over WebSocket
     media_upload     streamed uploads of media files
     media_download   ranged downloads of media files

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Collection
 from contextlib import suppress
 
 import structlog
 from starlette.requests import ClientDisconnect
+from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 from starlette.websockets import WebSocket
 
@@ -16,14 +18,17 @@ from kvraft.api.operations import names_of_rpcs
 from kvraft.client.wire import tracing
 from kvraft.gateway import metrics, relay, sockets, unary
 from kvraft.gateway.calls import Headers, Shared
+from kvraft.gateway.devices import endpoints
+from kvraft.gateway.devices.multiplexer import Multiplexer
 from kvraft.gateway.grpc_frames import is_grpc
+from kvraft.gateway.identity import origin_refusal
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.gateway.tickets import Tickets
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.policy import Policy, read_policy
-from kvraft.proxy.problems import stopping
+from kvraft.proxy.problems import TYPE, Problem, stopping
 from kvraft.proxy.web import STOP_GRACE_S
 
 _log = structlog.get_logger(__name__)
@@ -38,6 +43,7 @@ class Gateway:
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
         self._shared = Shared(backend, self._streams)
+        self._devices = Multiplexer(backend, self._streams, self._meters)
         routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)
         rest = Tickets(backend, settings.origins, routes)
         self._rest = let_in(settings.origins, rest) if settings.origins else rest
@@ -48,8 +54,7 @@ class Gateway:
             return
         try:
             if scope["type"] == "websocket":
-                socket = WebSocket(scope, receive, send)
-                await sockets.serve(self._backend, self._streams, socket, self._settings.origins)
+                await self._serve_socket(scope, receive, send)
             elif b"traceparent" in (headers := dict(scope["headers"])):
                 with tracing.passing_on(headers[b"traceparent"].decode("latin-1")):
                     await self._respond(scope, headers, receive, send)
@@ -77,9 +82,21 @@ class Gateway:
         else:
             _log.info("reloaded")
 
+    async def _serve_socket(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if (refusal := _handshake_refusal(scope, self._settings.origins)) is not None:
+            response = Response(refusal.body, refusal.status, media_type=TYPE)
+            await WebSocket(scope, receive, send).send_denial_response(response)
+        elif scope["path"] == endpoints.SOCKET_PATH:
+            await endpoints.serve_socket(self._shared, self._devices, scope, receive, send)
+        else:
+            await sockets.serve(self._backend, self._streams, WebSocket(scope, receive, send))
+
     async def _respond(self, scope: Scope, headers: Headers, receive: Receive, send: Send) -> None:
         """Answers a request, and counts it."""
         is_call = is_grpc(scope, headers)
+        if is_call and scope["path"] == endpoints.GRPC_PATH:
+            await endpoints.serve_grpc(self._shared, self._devices, scope, receive, send)
+            return
         rpc = unary.unary_methods().get(scope["path"])
         if rpc is None or not is_call or self._streams.is_stopping:
             await self._pass(scope, receive, metrics.Told(send), is_call=is_call)
@@ -113,8 +130,17 @@ class Gateway:
             await send({"type": "lifespan.startup.complete"})
             await receive()
             ended.set()
+        await self._devices.close()
         await self._backend.close()
         await send({"type": "lifespan.shutdown.complete"})
+
+
+def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None:
+    if scope["path"] not in (endpoints.SOCKET_PATH, sockets.PATH):
+        return Problem(
+            404, "NOT_FOUND", f"the WebSocket endpoints are {endpoints.SOCKET_PATH} and {sockets.PATH}"
+        )
+    return origin_refusal(scope, origins)
 
 
 def _policy_of(settings: GatewaySettings) -> Policy:

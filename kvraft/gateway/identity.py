@@ -6,14 +6,22 @@ from collections.abc import Collection
 from contextlib import suppress
 
 import jwt
+import structlog
 from starlette.datastructures import Headers
+from starlette.types import Scope
 
+from kvraft.api.errors import RequestError
 from kvraft.proxy.cells import claimed_user
+from kvraft.proxy.problems import Problem
 from kvraft.v1 import auth_pb2
+from kvraft.wire.pace import Pace
 
-__all__ = ["WHO_AM_I", "claimed_user", "is_trusted_origin", "subject_of"]
+__all__ = ["WHO_AM_I", "claimed_user", "is_trusted_origin", "origin_refusal", "subject_of"]
 
 WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
+
+_log = structlog.get_logger(__name__)
+_log_pace = Pace(1)
 
 
 def subject_of(token: str, verified: auth_pb2.WhoAmIResponse) -> tuple[str, str]:
@@ -33,3 +41,19 @@ def is_trusted_origin(headers: Headers, origins: Collection[str]) -> bool:
         return site in ("same-origin", "none")
     host = headers.get("host", "").lower()
     return origin in (None, f"http://{host.removesuffix(':80')}", f"https://{host.removesuffix(':443')}")
+
+
+def origin_refusal(scope: Scope, origins: Collection[str]) -> Problem | None:
+    """Returns the reason to refuse a WebSocket handshake from a page, if there is one."""
+    headers = Headers(scope=scope)
+    if "*" in origins or is_trusted_origin(headers, origins):
+        return None
+    detail = (
+        "the Origin header does not match the Host header. Behind a proxy, forward the host and port "
+        "(nginx: `proxy_set_header Host $http_host`); for another origin, use --allow-origin"
+    )
+    with suppress(RequestError):  # browsers hide the response from the page, so the log has to explain it
+        _log_pace.take(1)
+        origin, host = (headers.get(name, "")[:200] for name in ("origin", "host"))
+        _log.warning("WebSocket refused", problem=detail, origin=origin, host=host)
+    return Problem(403, "FORBIDDEN", detail)

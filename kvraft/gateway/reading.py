@@ -55,6 +55,18 @@ def read(text: str | bytes, message: MessageT) -> MessageT:
     return _check_and_parse(message, found)
 
 
+def parse(data: bytes) -> object:
+    """Returns the JSON value of a text, for `fill`. Raises InvalidArgument."""
+    check_json(data)
+    try:
+        found = _parse(data.decode())
+        if b"\\u" in data:
+            json.dumps(found, ensure_ascii=False).encode()  # fails at half a character
+    except (ValueError, RecursionError) as error:
+        raise invalid(f"the request is not JSON: {error}") from None
+    return found
+
+
 async def read_off_loop(text: str | bytes, message: MessageT) -> MessageT:
     """Like `read`, but an expensive text does not block the event loop."""
     data = text.encode() if isinstance(text, str) else text

@@ -46,6 +46,7 @@ from kvraft.v1.pipeline_pb2 import PipelineResponse
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
 _FOR_MEDIA = {"/kvraft.v1.MediaService/UploadMedia", "/kvraft.v1.MediaService/DownloadMedia"}
+_MULTIPLEX = "/kvraft.v1.GatewayService/Multiplex"
 _PIPELINE = "/kvraft.v1.PipelineService/Pipeline"
 _INTERIM = PipelineResponse(interim=True).SerializeToString()
 """The start of every interim response."""
@@ -66,6 +67,8 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
     """Passes on one call, until it ends or the caller goes."""
     headers, path, relay = dict(scope["headers"]), scope["path"], None
     try:
+        if path == _MULTIPLEX:  # its calls would bypass the policy
+            raise RequestError(Reason.UNIMPLEMENTED, "only nodes serve Multiplex; devices use ConnectDevice")
         token = token_of(headers)
         caller = await shared.backend.caller(token, scope[METHOD])
         with (

@@ -12,16 +12,12 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Collection
 from contextlib import aclosing, suppress
 
 import grpc.aio
-import structlog
-from starlette.responses import Response
 from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
 
 from kvraft.api.authorization import token_in
-from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.attempts import is_retried
@@ -30,7 +26,7 @@ from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway import presence
 from kvraft.gateway.calls import token_of
-from kvraft.gateway.identity import WHO_AM_I, claimed_user, is_trusted_origin, subject_of
+from kvraft.gateway.identity import WHO_AM_I, claimed_user, subject_of
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.relay import Call, reached
@@ -38,10 +34,9 @@ from kvraft.gateway.transcoding import json_of
 from kvraft.proxy.backend import Backend, Caller, method_of
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.pool import new_client_id
-from kvraft.proxy.problems import TYPE, Problem, problem_of, stopping
+from kvraft.proxy.problems import Problem, problem_of, stopping
 from kvraft.proxy.routing import Way
 from kvraft.v1 import auth_pb2, message_pb2, session_pb2
-from kvraft.wire.pace import Pace
 
 PATH = "/v1/socket"
 _RECEIVE = method_of(
@@ -54,17 +49,9 @@ _CODE = 4_000
 _AUTHORIZATION_CHARACTERS_MAX = 16 << 10
 _WATCH_PRESENCE = re.compile(r'\{\s*"watchPresence"\s*:(.*)\}', re.DOTALL)
 
-_log = structlog.get_logger(__name__)
-_log_pace = Pace(1)
 
-
-async def serve(
-    backend: Backend, streams: OpenStreams, socket: WebSocket, origins: Collection[str] = ()
-) -> None:
-    """Answers until one side goes. `origins`: whose pages may call."""
-    if (refusal := _check_handshake(socket, origins)) is not None:
-        await socket.send_denial_response(Response(refusal.body, refusal.status, media_type=TYPE))
-        return
+async def serve(backend: Backend, streams: OpenStreams, socket: WebSocket) -> None:
+    """Answers until one side goes."""
     await socket.accept()
     receiver = _Receiver(backend, socket)
     with streams.open("sockets") as end, suppress(WebSocketDisconnect):
@@ -77,23 +64,6 @@ async def serve(
             if socket.application_state is WebSocketState.CONNECTED:
                 await socket.send_text(f'{{"problem":{problem.body.decode()}}}')
                 await socket.close(_CODE + problem.status, problem.reason)
-
-
-def _check_handshake(socket: WebSocket, origins: Collection[str]) -> Problem | None:
-    """Returns the reason to refuse a handshake, if there is one."""
-    if socket.scope["path"] != PATH:
-        return Problem(404, "NOT_FOUND", f"the only WebSocket endpoint is {PATH}")
-    if "*" in origins or is_trusted_origin(socket.headers, origins):
-        return None
-    detail = (
-        "the Origin header does not match the Host header. Behind a proxy, forward the host and port "
-        "(nginx: `proxy_set_header Host $http_host`); for another origin, use --allow-origin"
-    )
-    with suppress(RequestError):  # browsers hide the response from the page, so the log has to explain it
-        _log_pace.take(1)
-        origin, host = (socket.headers.get(name, "")[:200] for name in ("origin", "host"))
-        _log.warning("WebSocket refused", problem=detail, origin=origin, host=host)
-    return Problem(403, "FORBIDDEN", detail)
 
 
 class _Receiver:

@@ -24,6 +24,8 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     writes                   requests that map to one log command
     *_service                handlers for reads, streams and batches
     batch_call               independent unary calls sent in one request
+    carried                  the context of such a call
+    devices                  the devices that gateways multiplex
     unary_batches            unary calls that the node batches across connections
     call_group               their limits, metrics and errors
     batched_reads, batched_writes   their execution

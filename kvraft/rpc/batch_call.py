@@ -8,22 +8,17 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
-from typing import Any, NoReturn
-
-import grpc.aio
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.api.reasons import UNREAD, Reason
 from kvraft.rpc.calls import CALL
+from kvraft.rpc.carried import CarriedCall
 from kvraft.rpc.context import Context
-from kvraft.rpc.gate import CARRIED_ANSWER_BYTES, CarriedContext, Gate
+from kvraft.rpc.gate import CARRIED_ANSWER_BYTES, Gate
 from kvraft.rpc.rules import check_count, check_request_size
 from kvraft.rpc.sending import write
 from kvraft.v1 import pipeline_pb2
-from kvraft.wire.status import DETAILS_TRAILER
 
 RESPONSE_BYTES = 256 << 10
 """Of the answers in one response; a single larger one still goes, alone."""
@@ -31,35 +26,15 @@ CALL_BYTES = CARRIED_ANSWER_BYTES + (5 << 10)
 """Reserved for each call: a small response or an error, and the call's task and bookkeeping."""
 
 
-class _Carried(CarriedContext):
-    """One of the calls, and its `UnaryContext`."""
+class _Carried(CarriedCall):
+    """One of the calls."""
 
-    __slots__ = ("_call", "_context", "answer", "has_failed", "position", "sent")
+    __slots__ = ("position", "sent")
 
     def __init__(self, position: int, call: pipeline_pb2.BatchCallRequest.Call, context: Context) -> None:
-        self._call = call
-        self._context = context
+        super().__init__(context, call.request, call.trace_parent)
         self.position = position
-        self.answer = b""
-        self.has_failed = False
         self.sent: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    def peer(self) -> str:
-        return self._context.peer()
-
-    def auth_context(self) -> Mapping[str, Iterable[bytes]]:
-        return self._context.auth_context()
-
-    def invocation_metadata(self) -> Iterable[tuple[str, str | bytes]]:
-        shared, parent = self._context.invocation_metadata() or (), self._call.trace_parent
-        return (*shared, ("traceparent", parent)) if parent else shared
-
-    async def read(self) -> bytes:
-        return self._call.request
-
-    async def abort(self, _code: grpc.StatusCode, _text: str, trailers: Iterable[Any]) -> NoReturn:
-        self.answer, self.has_failed = dict(trailers)[DETAILS_TRAILER], True
-        raise grpc.aio.AbortError
 
 
 async def serve(
@@ -77,8 +52,7 @@ async def serve(
     has_ready = asyncio.Event()
 
     async def answer(method: str, call: _Carried) -> None:
-        with suppress(grpc.aio.AbortError):
-            call.answer = await gate.unary(method)(None, call)
+        await call.run(gate.unary(method))
         ready.append(call)
         has_ready.set()
         if not call.has_failed:
@@ -120,13 +94,13 @@ def _take(ready: deque[_Carried]) -> tuple[bytes, list[asyncio.Future[None]]]:
     """Returns the next response, which alone has its answers from now on, and `sent` of each."""
     response, bytes_left = pipeline_pb2.BatchCallResponse(), RESPONSE_BYTES
     taken: list[asyncio.Future[None]] = []
-    while ready and (not taken or len(ready[0].answer) <= bytes_left):
+    while ready and (not taken or len(ready[0].result) <= bytes_left):
         call = ready.popleft()
         taken.append(call.sent)
-        bytes_left -= len(call.answer)
+        bytes_left -= len(call.result)
         if call.has_failed:
-            response.answers.add(position=call.position, status=call.answer)
+            response.answers.add(position=call.position, status=call.result)
         else:
-            response.answers.add(position=call.position, response=call.answer)
-        call.answer = b""
+            response.answers.add(position=call.position, response=call.result)
+        call.result = b""
     return response.SerializeToString(), taken

@@ -38,4 +38,4 @@ cdef class BatchedWrites:
     cdef _respond(self, list writes, answers)
     cdef _release(self, _Write write)
 
-cdef bytes _encode(request, Answer answer, bytes header, Writer writer)
+cpdef bytes encode_response(request, Answer answer, bytes header, Writer writer)

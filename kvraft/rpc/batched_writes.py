@@ -221,7 +221,7 @@ class BatchedWrites:
         for position, write in enumerate(writes):
             self._release(write)
             try:
-                response = _encode(write.request, answers[position], header, writer)
+                response = encode_response(write.request, answers[position], header, writer)
             except Exception as error:  # noqa: BLE001 - becomes the status of this call
                 write.group.fail(write.stream, error)
             else:
@@ -232,7 +232,7 @@ class BatchedWrites:
         write.group.released_bytes += len(write.command) + COMMAND_OVERHEAD_BYTES
 
 
-def _encode(request: Any, answer: Answer, header: bytes, writer: Writer) -> bytes:
+def encode_response(request: Any, answer: Answer, header: bytes, writer: Writer) -> bytes:
     """Returns the response to a write; the two most frequent ones without protobuf objects. `header` is
     encoded, without a revision. Raises RequestError."""
     result = answer.result

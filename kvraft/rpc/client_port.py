@@ -19,6 +19,8 @@ from kvraft.rpc.cells import tunneled
 from kvraft.rpc.cells.router import Router
 from kvraft.rpc.client_service import ClientServicer
 from kvraft.rpc.cluster_service import ClusterServicer
+from kvraft.rpc.devices.host import DeviceHost
+from kvraft.rpc.devices.service import DeviceServicer, GatewayServicer
 from kvraft.rpc.gate import Gate
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.kv_service import KvServicer
@@ -95,6 +97,8 @@ class ClientPort:
             "CellService": CellServicer(node, headers),
             "ClusterService": cluster,
         }
+        rooms["DeviceService"] = DeviceServicer()
+        rooms["GatewayService"] = GatewayServicer(DeviceHost(node, headers, self.gate, self.authority, rooms))
         self._add(server, rooms, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
 
     def _add(self, server: Server, rooms: dict[str, object], writes: Writes, batches: UnaryBatches) -> None:

@@ -33,12 +33,13 @@ from kvraft.node import levels
 from kvraft.rpc import old_clients
 from kvraft.rpc.callers import Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
+from kvraft.rpc.carried import CarriedCall
 from kvraft.rpc.context import CallerContext, Context, UnaryContext
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.redaction import redact, visible_error
 from kvraft.storage.errors import StorageError
-from kvraft.v1 import kv_pb2, media_pb2, message_pb2, operation_pb2, pipeline_pb2
+from kvraft.v1 import gateway_pb2, kv_pb2, media_pb2, message_pb2, operation_pb2, pipeline_pb2
 from kvraft.wire.servers import Server
 from kvraft.wire.status import to_status
 
@@ -62,6 +63,8 @@ _PULL = _OPERATIONS[message_pb2.PullMessagesRequest]
 _PIPELINE = _OPERATIONS[pipeline_pb2.PipelineRequest]
 _UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
 """The only client stream. Its first request is admitted, and its handler reads the others."""
+_MULTIPLEX = _OPERATIONS[gateway_pb2.MultiplexRequest].name
+"""Has no credentials of its own. Its handler authenticates each device that it carries."""
 _SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
 _GRPC_OPERATION = Operation(
     name="gRPC",
@@ -133,12 +136,6 @@ async def _no_audit(_: Operation, __: Message) -> None: ...
 
 
 async def _no_authentication(_: Call, __: Operation) -> None: ...
-
-
-class CarriedContext:
-    """Base class of the context of a unary call that a BatchCall carries."""
-
-    __slots__ = ()
 
 
 class Gate(grpc.GenericRpcHandler):
@@ -225,7 +222,7 @@ class Gate(grpc.GenericRpcHandler):
         """Counts and authenticates a new call. Raises RequestError."""
         call = self.calls.enter(context)
         call.is_stream = is_stream
-        if operation is not _GRPC_OPERATION:
+        if operation is not _GRPC_OPERATION and operation.name != _MULTIPLEX:
             await self._authenticate(call, operation)
         return call
 
@@ -377,7 +374,7 @@ def _final_status(error: RequestError) -> grpc.Status:
 def _charged_bytes(encoded: bytes, context: object) -> int:
     """Returns the bytes that a response is charged. HTTP/2's stream limit bounds the number of small
     responses, except for those of carried calls."""
-    return max(len(encoded), SMALL_ANSWER_BYTES + 1) if isinstance(context, CarriedContext) else len(encoded)
+    return max(len(encoded), SMALL_ANSWER_BYTES + 1) if isinstance(context, CarriedCall) else len(encoded)
 
 
 def _marked_unread(refusal: RequestError) -> RequestError:

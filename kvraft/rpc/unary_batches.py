@@ -23,8 +23,9 @@ from kvraft.rpc.batched_writes import BatchedWrites
 from kvraft.rpc.call_group import CallGroup
 from kvraft.rpc.calls import Call, Calls
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.writes import needs_no_task
 from kvraft.transport.interfaces import UnaryCalls, UnaryHandler
-from kvraft.v1 import common_pb2, kv_pb2, message_pb2, session_pb2
+from kvraft.v1 import common_pb2, kv_pb2, message_pb2
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -74,13 +75,10 @@ class UnaryBatches:
             # Keys are in cell 0, and only the ordinary handler can forward a call.
             needs_task = (lambda _: True) if self._node.cells.cell_id else _is_special_get
             return _Route(operation, request.FromString, needs_task, self._reads.accept)
-        if request is message_pb2.SendMessageRequest:
-            return _Route(operation, request.FromString, _is_ephemeral, write)
-        # Administrative writes are rare, and a revocation delays its response.
-        is_special = (
-            operation.resource or operation.is_audited or request is session_pb2.RevokeSessionsRequest
-        )
-        return None if has_handler or is_special else _Route(operation, request.FromString, None, write)
+        if not needs_no_task(request, has_handler=has_handler):
+            return None
+        is_send = request is message_pb2.SendMessageRequest
+        return _Route(operation, request.FromString, _is_ephemeral if is_send else None, write)
 
     def _serve(self, route: _Route, unary: UnaryCalls) -> None:
         _, decode, needs_task, _ = route

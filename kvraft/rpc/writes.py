@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
-from kvraft.api.operations import carried
+from kvraft.api.operations import carried, operations
 from kvraft.machine.results import Result
 from kvraft.node.serving import Serving
 from kvraft.rpc import (
@@ -26,7 +26,7 @@ from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.logout import wait_for_reissue
 from kvraft.rpc.rules import Write
 from kvraft.rpc.users import user_requests
-from kvraft.v1 import kv_pb2, lease_pb2, session_pb2, user_data_pb2
+from kvraft.v1 import kv_pb2, lease_pb2, message_pb2, session_pb2, user_data_pb2
 
 
 class Translation(NamedTuple):
@@ -54,6 +54,15 @@ TRANSLATIONS: dict[type[Message], Translation] = {
         for kind, request in carried(user_data_pb2.UserDataCommand).items()
     },
 }
+
+
+def needs_no_task(request: type[Message], *, has_handler: bool) -> bool:
+    """Returns whether a write can be proposed and answered in callbacks. An ephemeral send cannot.
+
+    Administrative writes are rare, and a revocation delays its response."""
+    operation = operations()[request]
+    is_special = operation.resource or operation.is_audited or request is session_pb2.RevokeSessionsRequest
+    return request is message_pb2.SendMessageRequest or not (has_handler or is_special)
 
 
 class Writes:

@@ -58,8 +58,7 @@ def from_status(encoded: bytes) -> RequestError:
     )
 
 
-def to_status(error: RequestError) -> grpc.Status:
-    """Returns the gRPC status of a failed request, with its details."""
+def _status_of(error: RequestError) -> status_pb2.Status:
     details: list[Message] = [
         error_details_pb2.ErrorInfo(
             reason=error.reason.name, domain=DOMAIN, metadata={**error.metadata, "applied": error.applied}
@@ -75,8 +74,17 @@ def to_status(error: RequestError) -> grpc.Status:
     packed = [any_pb2.Any() for _ in details]
     for box, detail in zip(packed, details, strict=True):
         box.Pack(detail)
-    code = code_number(error.reason)
-    status = rpc_status.to_status(status_pb2.Status(code=code, message=str(error), details=packed))
+    return status_pb2.Status(code=code_number(error.reason), message=str(error), details=packed)
+
+
+def encode_status(error: RequestError) -> bytes:
+    """Returns the value of `DETAILS_TRAILER` for a failed request."""
+    return bytes(_status_of(error).SerializeToString())
+
+
+def to_status(error: RequestError) -> grpc.Status:
+    """Returns the gRPC status of a failed request, with its details."""
+    status = rpc_status.to_status(_status_of(error))
     if error.retry_after_ms:
         # gRPC's own retries do not read RetryInfo, but this.
         pause = ("grpc-retry-pushback-ms", str(error.retry_after_ms))

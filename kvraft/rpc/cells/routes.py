@@ -39,6 +39,8 @@ _OF_SERVICES = {
     "ClusterService": Route.CONTACTED,
     "CellService": Route.HANDLER,
     "PipelineService": Route.HANDLER,
+    "DeviceService": Route.CONTACTED,
+    "GatewayService": Route.CONTACTED,
 }
 
 

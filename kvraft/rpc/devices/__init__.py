@@ -1,4 +1,12 @@
-"""The node's side of the device protocol.
+"""The node's side of the device protocol: the devices that gateways multiplex over one stream each.
 
-sessions   opens sessions on gateway leases, and renews those
+service      the Multiplex stream; start here
+device       one device's connection: its session, deliveries and end
+credentials  its authentication
+calls        its calls
+presence     its presence subscription
+output       the events of a stream, encoded
+gateways     the lease of each gateway, and its orphaned sessions
+sessions     the commands that open sessions on such a lease
+host         what these share
 """

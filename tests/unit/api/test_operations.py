@@ -62,7 +62,7 @@ def test_a_row_says_everything_once_and_nothing_that_is_not_so(
         assert last in OWNERS
     is_carrier = not row.access
     assert [bool(row.owners), bool(row.resource), is_carrier].count(True) == 1
-    is_of_calls = row.name == "BatchCall"  # of any methods, and so encoded
+    is_of_calls = row.name in ("BatchCall", "ConnectDevice", "Multiplex")  # of any methods, and so encoded
     assert not is_carrier or is_of_calls or any(parts(message.DESCRIPTOR)), "it carries no operations"
     is_part_of_backup = row.name == "HoldCells"  # changes no data, and needs the permission of Backup
     if row.access in (operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE) and not is_part_of_backup:

@@ -1462,7 +1462,7 @@ func (x *UserDataResponse) GetTakePrekeys() *TakePrekeysResponse {
 	return nil
 }
 
-func (x *UserDataResponse) GetConnectDevice() *ConnectDeviceResponse {
+func (x *UserDataResponse) GetConnectDevice() *ConnectDeviceResult {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_ConnectDevice); ok {
 			return x.ConnectDevice
@@ -1908,7 +1908,7 @@ type UserDataResponse_TakePrekeys struct {
 
 type UserDataResponse_ConnectDevice struct {
 	// Internal: result of ConnectDeviceCommand.
-	ConnectDevice *ConnectDeviceResponse `protobuf:"bytes,8,opt,name=connect_device,json=connectDevice,proto3,oneof"`
+	ConnectDevice *ConnectDeviceResult `protobuf:"bytes,8,opt,name=connect_device,json=connectDevice,proto3,oneof"`
 }
 
 type UserDataResponse_RenewGatewayLease struct {
@@ -2237,7 +2237,7 @@ func (*UserDataResponse_BindMediaStore) isUserDataResponse_Response() {}
 func (*UserDataResponse_ForgetMedia) isUserDataResponse_Response() {}
 
 // Internal: result of ConnectDeviceCommand.
-type ConnectDeviceResponse struct {
+type ConnectDeviceResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new session.
 	Session       *Session `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -2245,20 +2245,20 @@ type ConnectDeviceResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ConnectDeviceResponse) Reset() {
-	*x = ConnectDeviceResponse{}
+func (x *ConnectDeviceResult) Reset() {
+	*x = ConnectDeviceResult{}
 	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ConnectDeviceResponse) String() string {
+func (x *ConnectDeviceResult) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ConnectDeviceResponse) ProtoMessage() {}
+func (*ConnectDeviceResult) ProtoMessage() {}
 
-func (x *ConnectDeviceResponse) ProtoReflect() protoreflect.Message {
+func (x *ConnectDeviceResult) ProtoReflect() protoreflect.Message {
 	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2270,12 +2270,12 @@ func (x *ConnectDeviceResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ConnectDeviceResponse.ProtoReflect.Descriptor instead.
-func (*ConnectDeviceResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConnectDeviceResult.ProtoReflect.Descriptor instead.
+func (*ConnectDeviceResult) Descriptor() ([]byte, []int) {
 	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *ConnectDeviceResponse) GetSession() *Session {
+func (x *ConnectDeviceResult) GetSession() *Session {
 	if x != nil {
 		return x.Session
 	}
@@ -2540,7 +2540,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xf7\x1e\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xf5\x1e\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2548,8 +2548,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rclose_session\x18\x04 \x01(\v2\x1f.kvraft.v1.CloseSessionResponseH\x00R\fcloseSession\x12L\n" +
 	"\x0frevoke_sessions\x18\x05 \x01(\v2!.kvraft.v1.RevokeSessionsResponseH\x00R\x0erevokeSessions\x12I\n" +
 	"\x0eupload_prekeys\x18\x06 \x01(\v2 .kvraft.v1.UploadPrekeysResponseH\x00R\ruploadPrekeys\x12C\n" +
-	"\ftake_prekeys\x18\a \x01(\v2\x1e.kvraft.v1.TakePrekeysResponseH\x00R\vtakePrekeys\x12I\n" +
-	"\x0econnect_device\x18\b \x01(\v2 .kvraft.v1.ConnectDeviceResponseH\x00R\rconnectDevice\x12V\n" +
+	"\ftake_prekeys\x18\a \x01(\v2\x1e.kvraft.v1.TakePrekeysResponseH\x00R\vtakePrekeys\x12G\n" +
+	"\x0econnect_device\x18\b \x01(\v2\x1e.kvraft.v1.ConnectDeviceResultH\x00R\rconnectDevice\x12V\n" +
 	"\x13renew_gateway_lease\x18\t \x01(\v2$.kvraft.v1.RenewGatewayLeaseResponseH\x00R\x11renewGatewayLease\x12I\n" +
 	"\x0eupdate_contact\x18\n" +
 	" \x01(\v2 .kvraft.v1.UpdateContactResponseH\x00R\rupdateContact\x12\\\n" +
@@ -2602,8 +2602,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x10bind_media_store\x18I \x01(\v2!.kvraft.v1.BindMediaStoreResponseH\x00R\x0ebindMediaStore\x12C\n" +
 	"\fforget_media\x18J \x01(\v2\x1e.kvraft.v1.ForgetMediaResponseH\x00R\vforgetMediaB\n" +
 	"\n" +
-	"\bresponse\"E\n" +
-	"\x15ConnectDeviceResponse\x12,\n" +
+	"\bresponse\"C\n" +
+	"\x13ConnectDeviceResult\x12,\n" +
 	"\asession\x18\x01 \x01(\v2\x12.kvraft.v1.SessionR\asession\"5\n" +
 	"\x19RenewGatewayLeaseResponse\x12\x18\n" +
 	"\arenewed\x18\x01 \x01(\bR\arenewed\"*\n" +
@@ -2634,7 +2634,7 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*RecordExportCommand)(nil),            // 4: kvraft.v1.RecordExportCommand
 	(*RecordOperationCommand)(nil),         // 5: kvraft.v1.RecordOperationCommand
 	(*UserDataResponse)(nil),               // 6: kvraft.v1.UserDataResponse
-	(*ConnectDeviceResponse)(nil),          // 7: kvraft.v1.ConnectDeviceResponse
+	(*ConnectDeviceResult)(nil),            // 7: kvraft.v1.ConnectDeviceResult
 	(*RenewGatewayLeaseResponse)(nil),      // 8: kvraft.v1.RenewGatewayLeaseResponse
 	(*FailDeliveryResponse)(nil),           // 9: kvraft.v1.FailDeliveryResponse
 	(*RecordExportResponse)(nil),           // 10: kvraft.v1.RecordExportResponse
@@ -2795,7 +2795,7 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	63,  // 56: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
 	64,  // 57: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
 	65,  // 58: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	7,   // 59: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResponse
+	7,   // 59: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
 	8,   // 60: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
 	66,  // 61: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
 	67,  // 62: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
@@ -2840,7 +2840,7 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	103, // 101: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
 	104, // 102: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
 	105, // 103: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	106, // 104: kvraft.v1.ConnectDeviceResponse.session:type_name -> kvraft.v1.Session
+	106, // 104: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
 	105, // [105:105] is the sub-list for method output_type
 	105, // [105:105] is the sub-list for method input_type
 	105, // [105:105] is the sub-list for extension type_name

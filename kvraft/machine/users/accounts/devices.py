@@ -45,7 +45,7 @@ def register(
 @command("connect_device")
 def connect(
     space: UserSpace, request: user_data_pb2.ConnectDeviceCommand
-) -> user_data_pb2.ConnectDeviceResponse | Failed:
+) -> user_data_pb2.ConnectDeviceResult | Failed:
     """Opens a session on a gateway lease. Creates the device and the lease if necessary."""
     user_id, device_id = request.user_id, request.device_id
     if not has_device(space.state, user_id, device_id):
@@ -65,7 +65,7 @@ def connect(
     if isinstance(opened := sessions.open_on(space, keys.BY_GATEWAY, session), Failed):
         return opened
     gateway_leases.grant(space, request.lease_id)
-    return user_data_pb2.ConnectDeviceResponse(session=opened.session)
+    return user_data_pb2.ConnectDeviceResult(session=opened.session)
 
 
 @command("remove_device", work=queues.MESSAGES_MAX)

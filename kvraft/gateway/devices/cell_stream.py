@@ -1,0 +1,369 @@
+"""The stream to one cell's leader, shared by all devices of that cell.
+
+It opens each connection's handle at whichever node leads. The gateway has no permissions, so it finds that
+node with the token of one of its devices.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import OrderedDict, deque
+from contextlib import suppress
+from functools import partial
+from typing import Any, Protocol
+
+import grpc.aio
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import KvraftError, ResourceExhausted, Unauthenticated, Unavailable
+from kvraft.client.wire.attempts import is_retried
+from kvraft.client.wire.status import error_from_status
+from kvraft.gateway.devices import failures
+from kvraft.gateway.devices.connection import METHOD, Connection, PendingCall
+from kvraft.proxy.admission import Admission
+from kvraft.proxy.pool import headers_for
+from kvraft.proxy.problems import as_node
+from kvraft.proxy.routing import Nodes
+from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
+
+HEARTBEAT_S = 0.5
+SUSPECT_S = 1.5
+"""After this much silence, the other nodes are asked whether they have elected a leader."""
+SILENCE_S = 10.0
+SLOT_S = 1.0
+"""A call that takes longer, such as one for a cell that is down, stops counting against the others."""
+RETRY_S = (0.02, 0.5)
+REQUEST_BYTES = 256 << 10
+_PATH = "/kvraft.v1.GatewayService/Multiplex"
+_PERMANENT = (Reason.FEATURE_LEVEL.name, Reason.UNIMPLEMENTED.name)
+_RESUMED = (Reason.NOT_LEADER.name, Reason.SESSION_EXPIRED.name, Reason.RIGHTS_CHANGED.name)
+
+_Call = grpc.aio.StreamStreamCall[bytes, bytes]
+
+
+class Owner(Protocol):
+    """The streams of all cells (`multiplexer`)."""
+
+    key: bytes
+    detached: dict[Connection, float]
+
+    def relocate(self, connection: Connection) -> None: ...
+
+    async def reconsider(self, cell: CellStream) -> None: ...
+
+
+class CellStream:
+    """Runs for as long as it has connections."""
+
+    def __init__(self, owner: Owner, nodes: Nodes) -> None:
+        self._owner = owner
+        self.nodes = nodes
+        self.admission = Admission()
+        self.connections: dict[int, Connection] = {}
+        self._waiting = OrderedDict[Connection, None]()
+        """Those whose handle has yet to be opened. Those with calls come first."""
+        self._opening: set[Connection] = set()
+        self._slots: dict[PendingCall | Connection, float] = {}
+        """Who has a slot of `admission`, and since when, oldest first."""
+        self._requests = deque[MultiplexRequest]()
+        self._request_bytes = 0
+        self._has_requests = asyncio.Event()
+        self._is_serving = False
+        """Whether there is a stream to a node that leads, as far as is known."""
+        self._silent_s = 0.0
+        self.task: asyncio.Task[None] | None = None
+
+    # --- connections ----------------------------------------------------------------------------
+
+    def add(self, connection: Connection) -> None:
+        """Takes a connection that has no cell. A new one must pass admission control."""
+        connection.cell, self.connections[connection.handle] = self, connection
+        if self.task is None:
+            self.task = asyncio.create_task(self._run())
+        if connection.is_new:
+            self.admission.submit(
+                partial(self._admit, connection), partial(self._refuse, connection), is_new=True
+            )
+        else:
+            self._wait(connection)
+
+    def _admit(self, connection: Connection) -> None:
+        if connection.cell is self and connection not in self._slots:
+            self._slots[connection] = time.monotonic()
+            self._wait(connection)
+        else:
+            self.admission.release(is_completed=False)
+
+    def _refuse(self, connection: Connection, retry_after_s: float) -> None:
+        if connection.cell is self:
+            connection.end(failures.overloaded(retry_after_s))
+
+    def _wait(self, connection: Connection) -> None:
+        self._waiting[connection] = None
+        if connection.calls:
+            self._waiting.move_to_end(connection, last=False)
+        self._open_waiting()
+
+    def _open_waiting(self) -> None:
+        while self._is_serving and self._waiting and len(self._opening) < MULTIPLEX_OPENING_MAX:
+            connection, _ = self._waiting.popitem(last=False)
+            self._opening.add(connection)
+            self.command(connection.handle, open=connection.open_command())
+
+    def remove(self, connection: Connection, *, is_broken: bool = False, closes: bool = True) -> None:
+        """Drops a connection. `closes`: whether its session ends now, instead of with the lease."""
+        if closes and (connection.is_open or connection in self._opening):
+            self.command(connection.handle, close={"is_broken": is_broken})
+        del self.connections[connection.handle]
+        self._waiting.pop(connection, None)
+        self._opening.discard(connection)
+        connection.cell, connection.is_open = None, False
+        self.release(connection, is_completed=False)
+        for call in list(connection.calls.values()):
+            self.release(call, is_completed=False)
+        self._open_waiting()
+
+    def _detach(self, connection: Connection) -> None:
+        """Notes that no node has its handle open, and fails the calls that must not be repeated."""
+        connection.is_open = False
+        self._opening.discard(connection)
+        self._owner.detached.setdefault(connection, time.monotonic())
+        for call in list(connection.calls.values()):
+            call.is_sent = False
+            self.release(call, is_completed=False)
+            if call.is_in_doubt and not call.is_repeatable:
+                connection.fail(call, RequestError.of(Reason.CONNECTION_LOST))
+
+    # --- calls and commands ---------------------------------------------------------------------
+
+    def submit(self, call: PendingCall) -> None:
+        """Sends a call once its connection is open and it is admitted."""
+        connection = call.connection
+        if not connection.is_open:
+            if connection in self._waiting:
+                self._waiting.move_to_end(connection, last=False)
+        elif self.admission.try_acquire():
+            self._send(call)
+        else:
+            call.slot = ticket = object()
+            self.admission.submit(partial(self._start, call, ticket), partial(self._reject, call, ticket))
+
+    def _start(self, call: PendingCall, ticket: object) -> None:
+        if call.slot is ticket and call.connection.is_open:
+            self._send(call)
+        else:
+            self.admission.release(is_completed=False)
+
+    def _reject(self, call: PendingCall, ticket: object, retry_after_s: float) -> None:
+        if call.slot is ticket:
+            call.connection.fail(call, failures.overloaded(retry_after_s))
+
+    def _send(self, call: PendingCall) -> None:
+        call.slot, call.is_sent, self._slots[call] = self, True, time.monotonic()
+        sent = self.command(call.connection.handle, len(call.request)).call
+        sent.id, sent.method, sent.request = call.call_id, call.method.name, call.request
+
+    def release(self, holder: PendingCall | Connection, *, is_completed: bool = True) -> None:
+        """Gives up a slot, or the place in the queue for one."""
+        if type(holder) is PendingCall:
+            holder.slot = None
+        if self._slots.pop(holder, None) is not None:
+            self.admission.release(is_completed=is_completed)
+
+    def release_slow(self, now_s: float) -> None:
+        """Frees the slots that were held for `SLOT_S`."""
+        for holder in [each for each, since_s in self._slots.items() if now_s - since_s >= SLOT_S]:
+            self.release(holder, is_completed=False)
+
+    def command(self, handle: int, size_bytes: int = 0, **command: Any) -> MultiplexRequest.Command:
+        """Adds a command to the next request."""
+        requests = self._requests
+        if not requests or self._request_bytes >= REQUEST_BYTES:
+            requests.append(MultiplexRequest())
+            self._request_bytes = 0
+            self._has_requests.set()
+        added: MultiplexRequest.Command = requests[-1].commands.add(handle=handle, **command)
+        # The minimum keeps a request within the limit on commands.
+        size_bytes = added.ByteSize() if command else size_bytes
+        self._request_bytes += max(size_bytes, REQUEST_BYTES // MULTIPLEX_COMMANDS_MAX)
+        return added
+
+    # --- events ---------------------------------------------------------------------------------
+
+    def _on_event(self, event: MultiplexResponse.Event) -> None:
+        connection = self.connections.get(event.handle)
+        if connection is None:
+            return
+        kind = event.WhichOneof("kind")
+        if kind == "responded_id":
+            if (call := connection.calls.get(event.responded_id)) is not None:
+                connection.on_response(call, event.frame)
+        elif kind == "delivered_through_seq" or kind is None:
+            connection.on_frame(event.frame, event.delivered_through_seq)
+        elif kind == "failed":
+            self._on_failed(connection, event.failed)
+        elif kind == "opened":
+            self._opening.discard(connection)
+            self._owner.detached.pop(connection, None)
+            self.release(connection)
+            connection.on_opened(event.opened)
+            for call in list(connection.calls.values()):
+                self.submit(call)
+            self._open_waiting()
+        elif kind == "refreshed":
+            connection.on_refreshed(event.refreshed)
+        elif kind == "presence_status":
+            connection.on_presence_error(
+                failures.from_node(event.presence_status, "WatchPresence", writes=False)
+            )
+        else:
+            self._on_closed(connection, event.closed_status)
+
+    def _on_failed(self, connection: Connection, failure: MultiplexResponse.Failure) -> None:
+        if (call := connection.calls.get(failure.id)) is None:
+            return
+        error = failures.from_node(
+            failure.status, call.method.name, writes=call.method.operation.changes_state
+        )
+        call.is_sent = False
+        if failure.is_interrupted:
+            call.is_in_doubt |= error.applied != "no"
+        else:
+            connection.fail(call, error)
+
+    def _on_closed(self, connection: Connection, status: bytes) -> None:
+        error = failures.from_node(status, METHOD, writes=False)
+        self._detach(connection)
+        if error.reason == Reason.NOT_LEADER.name:
+            self._is_serving = False  # the node ends the stream when its writes have finished
+        if error.reason in _RESUMED:
+            self._wait(connection)
+        elif is_retried(error) or (error.reason == Reason.OVERLOADED.name and not connection.is_new):
+            self._owner.relocate(connection)
+        else:
+            connection.end(error)
+        self._open_waiting()
+
+    # --- the stream -----------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        delay_s = RETRY_S[0]
+        try:
+            while self.connections:
+                began_s = time.monotonic()
+                try:
+                    await self._serve(await self._find_leader())
+                except KvraftError as error:
+                    if error.reason in _PERMANENT:
+                        for connection in list(self.connections.values()):
+                            connection.end(error)
+                delay_s = (
+                    RETRY_S[0] if time.monotonic() - began_s > SILENCE_S else min(2 * delay_s, RETRY_S[1])
+                )
+                await asyncio.sleep(delay_s)
+                if delay_s == RETRY_S[1]:
+                    await self._owner.reconsider(self)
+        except Exception as error:  # noqa: BLE001 - a bug; the devices reconnect
+            failure = as_node(error)
+            for connection in list(self.connections.values()):
+                connection.end(failure)
+        finally:
+            self.task = None
+
+    async def _find_leader(self) -> str:
+        """Returns the leader's address. Raises KvraftError."""
+        while True:
+            # The newest token is the least likely to have expired.
+            connection = next(
+                (each for each in reversed(self.connections.values()) if not each.has_ended), None
+            )
+            if connection is None:
+                raise Unavailable("no device is left", reason=Reason.CONNECT_FAILED.name)
+            try:
+                return await self.nodes.leader.find(headers_for(connection.token))
+            except (Unauthenticated, ResourceExhausted) as error:
+                connection.end(error)
+
+    async def _serve(self, address: str) -> None:
+        """Serves until the stream fails or has no connections. Raises KvraftError."""
+        call = self.nodes.calls.endpoint(address, headers_for("")).relay(_PATH, (), None)
+        self._requests.append(MultiplexRequest(gateway_key=self._owner.key))
+        self._request_bytes, self._silent_s = 0, 0.0
+        self._has_requests.set()
+        tasks = [
+            asyncio.create_task(each) for each in (self._read(call), self._write(call), self._watch(address))
+        ]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                task.result()
+        except grpc.aio.AioRpcError as status:
+            raise error_from_status(status, call=METHOD, writes=False, endpoint=address) from None
+        finally:
+            self.nodes.leader.forget(address)
+            call.cancel()
+            for task in tasks:
+                task.cancel()
+            self._on_lost()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _on_lost(self) -> None:
+        self._is_serving = False
+        lost = [each for each in self.connections.values() if each.is_open or each in self._opening]
+        for connection in lost:
+            connection.is_open = False
+            for call in connection.calls.values():
+                call.is_in_doubt, call.slot = call.may_be_applied, None
+        for connection in lost:
+            self._detach(connection)
+            self._wait(connection)
+        self._requests.clear()
+
+    async def _read(self, call: _Call) -> None:
+        is_first = True
+        while isinstance(encoded := await call.read(), bytes):
+            self._silent_s = 0.0
+            if is_first:  # only a leader responds
+                is_first, self._is_serving = False, True
+                self._open_waiting()
+            for event in MultiplexResponse.FromString(encoded).events:
+                self._on_event(event)
+
+    async def _write(self, call: _Call) -> None:
+        # If the stream has ended, `_read` reports why.
+        with suppress(grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
+            while True:
+                await self._has_requests.wait()
+                self._has_requests.clear()
+                while self._requests:
+                    await call.write(self._requests.popleft().SerializeToString())
+        await asyncio.sleep(SILENCE_S)
+
+    async def _watch(self, address: str) -> None:
+        """Sends heartbeats. Returns if the node has hung, another one leads, or no connection is left."""
+        lookup: asyncio.Task[str] | None = None
+        try:
+            while self._silent_s < SILENCE_S:
+                await asyncio.sleep(HEARTBEAT_S)
+                self._silent_s += HEARTBEAT_S  # counted, so that a pause of this process is no silence
+                if not self._requests:
+                    if not self.connections:
+                        return
+                    self._requests.append(MultiplexRequest())
+                    self._request_bytes = 0
+                    self._has_requests.set()
+                if lookup is not None and lookup.done():
+                    found, lookup = lookup, None
+                    with suppress(KvraftError):
+                        if found.result() != address and self._silent_s > SUSPECT_S:
+                            return
+                if lookup is None and self._silent_s >= SUSPECT_S:
+                    self.nodes.leader.forget(address)
+                    lookup = asyncio.create_task(self._find_leader())
+        finally:
+            if lookup is not None:
+                lookup.cancel()
+                await asyncio.gather(lookup, return_exceptions=True)

@@ -1,0 +1,441 @@
+"""One device's connection.
+
+It keeps what the next leader needs in order to continue: the token, the sequence numbers that were delivered
+and acknowledged, the presence subscription, and the calls without a result. A call is repeated only if that
+cannot apply it twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Awaitable, Mapping
+from contextlib import ExitStack, suppress
+from typing import Any, Protocol
+
+from google.protobuf.message import DecodeError
+from starlette.requests import ClientDisconnect
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import DEVICE_CALLS_MAX, FRAME_CALLS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import KvraftError, PermissionDenied
+from kvraft.gateway.calls import Shared
+from kvraft.gateway.devices import failures
+from kvraft.gateway.devices.methods import Method, method_named
+from kvraft.gateway.devices.outbox import BEHIND_BYTES, Outbox, Total
+from kvraft.gateway.metrics import Meters
+from kvraft.proxy.backend import Caller
+from kvraft.proxy.cells import claimed_user
+from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decode, invalid
+from kvraft.proxy.problems import stopping
+from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse, DeviceError
+from kvraft.v1.gateway_pb2 import MultiplexRequest
+
+METHOD = "ConnectDevice"
+HELLO_S = 10.0
+CLOSE_S = 2.0
+"""For the last frames."""
+CONTROL_INTERVAL_S = 0.05
+"""Between the token refreshes and presence subscriptions of one connection."""
+WATCHED_USERS_MAX = 500
+_FRAMES_PER_TURN = 16
+
+Frame = tuple[ConnectDeviceRequest, Mapping[int, Exception]]
+"""A frame, and the errors of its malformed calls by ID."""
+
+
+class Transport(Protocol):
+    """A WebSocket or a gRPC stream."""
+
+    def token(self) -> str:
+        """Returns the token in the request's headers, or "". Raises KvraftError."""
+        ...
+
+    async def read(self) -> Frame | None:
+        """Returns the next frame, or None if the device sends no more. Raises ClientDisconnect, whose
+        argument is true after a clean close, or the error of a malformed frame."""
+        ...
+
+    def expect(self, call_id: int, method: Method) -> None:
+        """Announces that a frame will have the response of a call."""
+        ...
+
+    def write(self, frame: bytes) -> Awaitable[None]: ...
+
+    async def close(self, error: DeviceError | None) -> None: ...
+
+
+class Cell(Protocol):
+    """The stream to the leader of a connection's cell (`cell_stream`)."""
+
+    def submit(self, call: PendingCall) -> None: ...
+
+    def release(self, holder: PendingCall) -> None: ...
+
+    def command(self, handle: int, size_bytes: int = 0, **command: Any) -> MultiplexRequest.Command: ...
+
+    def remove(self, connection: Connection, *, is_broken: bool = False, closes: bool = True) -> None: ...
+
+
+class Cells(Protocol):
+    """All connections of this gateway (`multiplexer`)."""
+
+    meters: Meters
+    backlog: Total
+    calls: dict[PendingCall, None]
+
+    def add(self, connection: Connection) -> None: ...
+
+    def remove(self, connection: Connection, *, is_broken: bool) -> None: ...
+
+
+class PendingCall:
+    """A call without a result."""
+
+    __slots__ = ("began_s", "call_id", "connection", "is_in_doubt", "is_sent", "method", "request", "slot")
+
+    def __init__(self, connection: Connection, call_id: int, method: Method, request: bytes) -> None:
+        self.connection = connection
+        self.call_id = call_id
+        self.method = method
+        self.request = request
+        self.began_s = time.monotonic()
+        self.is_sent = False
+        """Whether the node that has the connection's handle open was given it."""
+        self.is_in_doubt = False
+        """Whether an earlier attempt may have been applied."""
+        self.slot: object = None
+        """Its place in the admission control of its cell, while it has one."""
+
+    @property
+    def may_be_applied(self) -> bool:
+        return self.is_in_doubt or (self.is_sent and self.method.operation.changes_state)
+
+    @property
+    def is_repeatable(self) -> bool:
+        """Whether a second attempt cannot apply it twice."""
+        if self.method.operation.is_repeatable:
+            return True
+        with suppress(DecodeError):
+            request: Any = self.method.request.FromString(self.request)
+            return bool(getattr(request, "request_id", None) and request.request_id.idempotency_key)
+        return False
+
+
+class Connection:
+    """Its transport's task runs `run`. All other methods are called by its cell's stream, and do not wait."""
+
+    __slots__ = (
+        "_acknowledged_seq",
+        "_caller",
+        "_cells",
+        "_control_s",
+        "_delivered_seq",
+        "_error",
+        "_hello",
+        "_is_ready",
+        "_last_call_id",
+        "_outbox",
+        "_reading",
+        "_refresh",
+        "_room",
+        "_shared",
+        "_transport",
+        "_watched",
+        "calls",
+        "cell",
+        "handle",
+        "has_ended",
+        "is_open",
+        "token",
+        "user_id",
+    )
+
+    _caller: Caller
+    _reading: asyncio.Timeout
+    """Interrupts the transport's task."""
+
+    def __init__(self, shared: Shared, cells: Cells, transport: Transport) -> None:
+        self._shared = shared
+        self._cells = cells
+        self._transport = transport
+        self._outbox = Outbox(transport.write, cells.backlog, self._on_progress)
+        self.handle = secrets.randbits(63) + 1
+        self.token = self.user_id = ""
+        self._hello = b""
+        self._watched = b""
+        """The encoded presence subscription."""
+        self._refresh = ""
+        """A token that no node has confirmed yet."""
+        self.calls: dict[int, PendingCall] = {}
+        self._last_call_id = self._delivered_seq = self._acknowledged_seq = 0
+        self._control_s = 0.0
+        self._room: asyncio.Future[None] | None = None
+        self.cell: Cell | None = None
+        self.is_open = False
+        """Whether the leader of its cell has its handle open."""
+        self._is_ready = self.has_ended = False
+        self._error: DeviceError | None = None
+
+    @property
+    def is_new(self) -> bool:
+        """Whether its hello has yet to be confirmed."""
+        return not self._is_ready
+
+    # --- from the device ------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Serves the connection until one side ends it."""
+        is_broken = is_gone = False
+        with ExitStack() as held:
+            held.enter_context(self._shared.streams.open("devices")).add_done_callback(self._on_stop)
+            try:
+                async with asyncio.timeout(HELLO_S) as self._reading:
+                    await self._read(held)
+            except TimeoutError:
+                late = RequestError(Reason.INVALID_ARGUMENT, f"no hello arrived within {HELLO_S:.0f} s")
+                self._end(late)
+            except (ClientDisconnect, OSError) as gone:
+                is_gone, is_broken = True, gone.args[:1] != (True,)
+            except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
+                self._end(error)
+            finally:
+                self.has_ended = True
+                self._cells.remove(self, is_broken=is_broken or self._outbox.has_failed)
+            await self._close(is_gone=is_gone or self._outbox.has_failed)
+
+    async def _read(self, held: ExitStack) -> None:
+        first = await self._transport.read()
+        if first is None or not first[0].HasField("hello"):
+            raise invalid("the first frame must have `hello`")
+        self.token = first[0].hello.token or self._transport.token()
+        self._caller = await self._shared.backend.caller(self.token, METHOD)
+        self._shared.backend.headers(self.token)  # refuses to forward it in plaintext
+        held.enter_context(self._caller.waiting())
+        if not self.has_ended:
+            self._reading.reschedule(None)
+            self._on_hello(first[0].hello)
+            first[0].ClearField("hello")
+        frame: Frame | None = first
+        del first
+        frames = 0
+        while frame is not None and not self.has_ended:
+            await self._on_frame(*frame)
+            frames, frame = frames + 1, None
+            if not frames % _FRAMES_PER_TURN:
+                await asyncio.sleep(0)
+            frame = await self._transport.read()
+        while self.calls or (self.is_new and not self.has_ended):  # a gRPC client has half-closed
+            await self._until_progress()
+
+    def _on_hello(self, hello: ConnectDeviceRequest.Hello) -> None:
+        hello.DiscardUnknownFields()
+        hello.ClearField("token")
+        self._hello = hello.SerializeToString()
+        if len(self._hello) > TRIVIAL_BYTES_MAX:
+            raise invalid("the fields of `hello` are too long")
+        self.user_id = hello.user_id or claimed_user(self.token)
+        self._cells.add(self)
+
+    async def _on_frame(self, frame: ConnectDeviceRequest, errors: Mapping[int, Exception]) -> None:
+        for field, value in frame.ListFields():
+            if field.name == "calls":
+                if len(value) > FRAME_CALLS_MAX:
+                    raise invalid(f"a frame may have at most {FRAME_CALLS_MAX} calls")
+                for call in value:
+                    await self._on_call(call, errors)
+            elif field.name == "acknowledge_through_seq":
+                self._on_acknowledgement(value)
+            elif field.name == "ping":
+                while self._outbox.size_bytes > BEHIND_BYTES:
+                    await self._until_progress()
+                self._emit(ConnectDeviceResponse(pong=value))
+            elif field.name == "hello":
+                raise invalid("only the first frame may have `hello`")
+            else:
+                await asyncio.sleep(self._control_s - time.monotonic())
+                self._control_s = time.monotonic() + CONTROL_INTERVAL_S
+                await (self._on_refresh(value) if field.name == "refresh_token" else self._on_watch(value))
+
+    def _on_acknowledgement(self, through_seq: int) -> None:
+        if through_seq > self._delivered_seq:
+            raise invalid(
+                f"acknowledge_through_seq is {through_seq}, which was not delivered on this connection"
+            )
+        if through_seq > self._acknowledged_seq:
+            self._acknowledged_seq = through_seq
+            self._command(acknowledge_through_seq=through_seq)
+
+    async def _on_call(self, call: ConnectDeviceRequest.Call, errors: Mapping[int, Exception]) -> None:
+        call_id, request = call.id, call.request
+        if call_id <= self._last_call_id:
+            raise invalid(f"the call ID {call_id} is not greater than {self._last_call_id}")
+        self._last_call_id = call_id
+        while len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.size_bytes > BEHIND_BYTES:
+            await self._until_progress()
+        try:
+            method = method_named(call.method)
+            self._caller.allowance.take(method.name)
+            if call_id in errors:
+                raise errors[call_id]
+            if len(request) > TRIVIAL_BYTES_MAX:
+                await decode(method.request, request)  # bounds what parsing it will cost the node
+        except KvraftError as error:
+            self._emit_error(call_id, "", failures.device_error(error))
+            return
+        if not self.has_ended:
+            pending = self.calls[call_id] = PendingCall(self, call_id, method, request)
+            self._cells.calls[pending] = None
+            if self.cell is not None:
+                self.cell.submit(pending)
+
+    async def _on_refresh(self, token: str) -> None:
+        self._caller.allowance.take(METHOD)
+        self._shared.backend.headers(token)  # validates it
+        while (self._refresh or self.is_new) and not self.has_ended:
+            await self._until_progress()
+        self.token = self._refresh = token
+        self._command(refresh_token=token)
+
+    async def _on_watch(self, subscription: ConnectDeviceRequest.Subscription) -> None:
+        subscription.DiscardUnknownFields()
+        try:
+            self._caller.allowance.take("WatchPresence")
+            if len(subscription.user_ids) > WATCHED_USERS_MAX or subscription.ByteSize() > 64 << 10:
+                raise invalid(
+                    f"watch_presence may have at most {WATCHED_USERS_MAX} user IDs of up to 64 bytes"
+                )
+        except KvraftError as error:
+            subscription.Clear()
+            self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
+        self._watched = subscription.SerializeToString()
+        self._command(watch_presence=subscription)
+
+    def _command(self, **command: Any) -> None:
+        """Sends a command if the handle is open. Otherwise `on_opened` catches up."""
+        if self.is_open and self.cell is not None:
+            self.cell.command(self.handle, **command)
+
+    async def _until_progress(self) -> None:
+        self._room = asyncio.get_running_loop().create_future()
+        await self._room
+
+    def _on_progress(self) -> None:
+        if self._outbox.has_failed:
+            self.end(RequestError.of(Reason.CONNECTION_LOST))
+        if self._room is not None:
+            room, self._room = self._room, None
+            if not room.done():
+                room.set_result(None)
+
+    # --- from its cell --------------------------------------------------------------------------
+
+    def open_command(self) -> MultiplexRequest.Open:
+        """Returns the command that opens or resumes its handle."""
+        command = MultiplexRequest.Open(is_resumed=self._is_ready, delivered_through_seq=self._delivered_seq)
+        command.hello.MergeFromString(self._hello)
+        command.hello.token = self.token
+        if self._is_ready:
+            command.hello.processed_through_seq = self._acknowledged_seq
+        with suppress(PermissionDenied):
+            self._caller.allowance.check_method("RegisterDevice")
+            command.may_register = True
+        return command
+
+    def on_opened(self, ready: ConnectDeviceResponse.Ready) -> None:
+        """Continues at a leader. Its calls are submitted afterwards."""
+        self.is_open = True
+        if not self._is_ready:
+            self._is_ready, self.user_id = True, ready.user_id
+            self._delivered_seq = self._acknowledged_seq = ready.processed_through_seq
+            hello = ConnectDeviceRequest.Hello.FromString(self._hello)
+            hello.user_id, hello.device_id = ready.user_id, ready.device_id
+            hello.device_revision = ready.device_revision
+            self._hello = hello.SerializeToString()
+            self._emit(ConnectDeviceResponse(ready=ready))
+            self._on_progress()
+        # What the device has sent since the open command was made:
+        if self._acknowledged_seq > ready.processed_through_seq:
+            self._command(acknowledge_through_seq=self._acknowledged_seq)
+        if self._refresh:
+            self._command(refresh_token=self._refresh)
+        if self._watched:
+            self._command(watch_presence=ConnectDeviceRequest.Subscription.FromString(self._watched))
+
+    def on_refreshed(self, refreshed: ConnectDeviceResponse.Refreshed) -> None:
+        self._refresh = ""
+        self._emit(ConnectDeviceResponse(refreshed=refreshed))
+        self._on_progress()
+
+    def on_presence_error(self, error: Exception) -> None:
+        self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
+
+    def on_frame(self, frame: bytes, delivered_seq: int = 0) -> None:
+        """Relays a frame."""
+        if delivered_seq:
+            self._delivered_seq = delivered_seq
+        if not self.has_ended and not self._outbox.put(frame):
+            self._outbox.clear()
+            self.end(RequestError(Reason.SLOW_READER, "the device did not read its frames; reconnect"), True)
+
+    def on_response(self, call: PendingCall, frame: bytes) -> None:
+        """Relays the response of a call."""
+        self._transport.expect(call.call_id, call.method)
+        self._cells.meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
+        self._forget(call)
+        self.on_frame(frame)
+
+    def fail(self, call: PendingCall, error: Exception) -> None:
+        """Gives a call an error as its result."""
+        result = failures.device_error(error, is_in_doubt=call.may_be_applied)
+        self._forget(call)
+        self._emit_error(call.call_id, call.method.name, result)
+
+    def _forget(self, call: PendingCall) -> None:
+        del self.calls[call.call_id], self._cells.calls[call]
+        if call.slot is not None and self.cell is not None:
+            self.cell.release(call)
+        if self._room is not None:
+            self._on_progress()
+
+    def _emit_error(self, call_id: int, method: str, error: DeviceError) -> None:
+        self._cells.meters.note(method, Reason[error.reason].code, None)
+        self._emit(ConnectDeviceResponse(results=[ConnectDeviceResponse.Result(id=call_id, error=error)]))
+
+    def _emit(self, frame: ConnectDeviceResponse) -> None:
+        self.on_frame(frame.SerializeToString())
+
+    # --- ending ---------------------------------------------------------------------------------
+
+    def _on_stop(self, _: object) -> None:
+        self.end(stopping())
+
+    def end(self, error: Exception, is_in_doubt: bool = False) -> None:
+        """Closes the connection with an error. `is_in_doubt`: results were dropped."""
+        if not self.has_ended:
+            self._end(error, is_in_doubt)
+            with suppress(RuntimeError):  # the hello's timeout is expiring
+                self._reading.reschedule(0)
+
+    def _end(self, error: Exception, is_in_doubt: bool = False) -> None:
+        if not self.has_ended:
+            self.has_ended = True
+            is_in_doubt = is_in_doubt or any(call.may_be_applied for call in self.calls.values())
+            self._error = failures.device_error(error, is_in_doubt=is_in_doubt)
+
+    async def _close(self, *, is_gone: bool) -> None:
+        outbox, error = self._outbox, self._error
+        self._cells.meters.note(METHOD, "OK" if error is None else Reason[error.reason].code, None)
+        try:
+            if not is_gone:
+                if error is not None:
+                    outbox.put(ConnectDeviceResponse(close=error).SerializeToString())
+                async with asyncio.timeout(CLOSE_S):
+                    await (outbox.writer or asyncio.sleep(0))
+                    await self._transport.close(error)
+        except (TimeoutError, OSError, RuntimeError):
+            pass
+        finally:
+            outbox.close()

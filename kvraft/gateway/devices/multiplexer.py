@@ -1,0 +1,120 @@
+"""Assigns each device to the stream of its user's cell, and expires what waits too long for a leader."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from itertools import takewhile
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.gateway.devices.cell_stream import CellStream
+from kvraft.gateway.devices.connection import Connection, PendingCall
+from kvraft.gateway.devices.outbox import Total
+from kvraft.gateway.metrics import Meters
+from kvraft.gateway.open_streams import OpenStreams
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.pool import headers_for
+from kvraft.proxy.routing import Nodes
+
+OUTAGE_S = 30.0
+"""How long an established connection stays open without a leader."""
+RELOCATION_S = 0.1
+"""Between attempts while a shard is moving."""
+_TICK_S = 0.25
+_KEY_BYTES = 32
+
+
+class Multiplexer:
+    """All devices of one gateway process."""
+
+    def __init__(self, backend: Backend, streams: OpenStreams, meters: Meters) -> None:
+        self._backend = backend
+        self._open_streams = streams
+        self.meters = meters
+        self.key = secrets.token_bytes(_KEY_BYTES)
+        self.backlog = Total()
+        self.calls: dict[PendingCall, None] = {}
+        """Oldest first."""
+        self.detached: dict[Connection, float] = {}
+        """The connections whose handle is not open, and since when."""
+        self._cells: dict[Nodes, CellStream] = {}
+        self._displaced: dict[Connection, None] = {}
+        """Those that wait for a newer shard map."""
+        self._relocation: asyncio.Task[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+
+    def add(self, connection: Connection) -> None:
+        """Takes a connection whose hello has arrived."""
+        self.detached[connection] = time.monotonic()
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
+        self._cell_of(connection).add(connection)
+
+    def remove(self, connection: Connection, *, is_broken: bool) -> None:
+        """Drops a connection that has ended. If this gateway stops, the session stays for the next one."""
+        if connection.cell is not None:
+            connection.cell.remove(connection, is_broken=is_broken, closes=not self._open_streams.is_stopping)
+        self.detached.pop(connection, None)
+        self._displaced.pop(connection, None)
+        for call in connection.calls.values():
+            del self.calls[call]
+        connection.calls.clear()
+
+    def _cell_of(self, connection: Connection) -> CellStream:
+        nodes = self._backend.nodes_of_user(connection.user_id, headers_for(connection.token, "devices"))
+        if nodes not in self._cells:
+            self._cells[nodes] = CellStream(self, nodes)
+        return self._cells[nodes]
+
+    def relocate(self, connection: Connection) -> None:
+        """Opens a connection's handle again, after a refresh of the shard map."""
+        if connection.cell is not None:
+            connection.cell.remove(connection, closes=False)
+        self._displaced[connection] = None
+        if self._relocation is None:
+            self._relocation = asyncio.create_task(self._place_displaced())
+
+    async def _place_displaced(self) -> None:
+        try:
+            while self._displaced:
+                await self._backend.refresh_cells(headers_for(next(reversed(self._displaced)).token))
+                displaced, self._displaced = self._displaced, {}
+                for connection in displaced:
+                    self._cell_of(connection).add(connection)
+                await asyncio.sleep(RELOCATION_S)
+        finally:
+            self._relocation = None
+
+    async def reconsider(self, cell: CellStream) -> None:
+        """Moves the connections of an unreachable cell whose users another cell serves by now."""
+        if cell.connections:
+            await self._backend.refresh_cells(headers_for(next(reversed(cell.connections.values())).token))
+        for connection in list(cell.connections.values()):
+            if (owner := self._cell_of(connection)) is not cell:
+                cell.remove(connection, closes=False)
+                owner.add(connection)
+
+    def _tick(self) -> None:
+        now_s, timeout_s = time.monotonic(), self._backend.timeout_s
+        for call in list(takewhile(lambda each: now_s - each.began_s >= timeout_s, self.calls)):
+            if call in self.calls:
+                reason = Reason.OUTCOME_UNKNOWN if call.may_be_applied else Reason.NO_LEADER
+                call.connection.fail(call, RequestError.of(reason, "the cluster did not respond in time"))
+        for connection, since_s in list(self.detached.items()):
+            if now_s - since_s >= (timeout_s if connection.is_new else OUTAGE_S):
+                connection.end(RequestError.of(Reason.NO_LEADER, "the cluster is unavailable"))
+        for cell in self._cells.values():
+            cell.release_slow(now_s)
+        is_used = self.detached or any(cell.connections for cell in self._cells.values())
+        self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick) if is_used else None
+
+    async def close(self) -> None:
+        """Ends the streams."""
+        if self._timer is not None:
+            self._timer.cancel()
+        tasks = [task for task in (self._relocation, *(cell.task for cell in self._cells.values())) if task]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,96 @@
+"""The frames that wait for one device. A device that does not read them delays no other."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+FRAME_BYTES = 256 << 10
+"""Waiting frames are merged up to this size."""
+BEHIND_BYTES = 512 << 10
+"""A device with a larger backlog may make no calls until it has read it."""
+BACKLOG_BYTES_MAX = 8 << 20
+TOTAL_BYTES_MAX = 256 << 20
+"""Of all devices. Beyond it, those that are behind are disconnected."""
+
+
+class Total:
+    """The backlog of all devices."""
+
+    size_bytes = 0
+
+
+class Outbox:
+    """Has a task only while it has frames."""
+
+    __slots__ = ("_frames", "_on_progress", "_total", "_write", "has_failed", "size_bytes", "writer")
+
+    def __init__(
+        self, write: Callable[[bytes], Awaitable[None]], total: Total, on_progress: Callable[[], None]
+    ) -> None:
+        """`on_progress` is called when a backlog has shrunk, or a write has failed."""
+        self._write = write
+        self._total = total
+        self._on_progress = on_progress
+        self._frames: list[bytes] = []
+        self.size_bytes = 0
+        self.has_failed = False
+        self.writer: asyncio.Task[None] | None = None
+
+    def put(self, frame: bytes) -> bool:
+        """Adds a frame. Returns False, and adds nothing, if the backlog is too large."""
+        if self.size_bytes > BEHIND_BYTES and (
+            self.size_bytes > BACKLOG_BYTES_MAX or self._total.size_bytes > TOTAL_BYTES_MAX
+        ):
+            return False
+        self._frames.append(frame)
+        self.size_bytes += len(frame)
+        self._total.size_bytes += len(frame)
+        if self.writer is None:
+            self.writer = asyncio.get_running_loop().create_task(self._flush())
+        return True
+
+    def clear(self) -> None:
+        """Drops the frames whose write has not begun."""
+        self._release(sum(map(len, self._frames)))
+        self._frames.clear()
+
+    def close(self) -> None:
+        """Ends the write in progress, and releases the connection."""
+        self.clear()
+        self._on_progress = lambda: None
+        if self.writer is not None:
+            self.writer.cancel()
+
+    def _release(self, size_bytes: int) -> None:
+        self.size_bytes -= size_bytes
+        self._total.size_bytes -= size_bytes
+
+    async def _flush(self) -> None:
+        try:
+            while self._frames:
+                was_behind, frame = self.size_bytes > BEHIND_BYTES, self._take()
+                try:
+                    await self._write(frame)
+                finally:
+                    self._release(len(frame))
+                if was_behind:
+                    self._on_progress()
+        except (OSError, RuntimeError):  # the device has gone
+            self.has_failed = True
+            self._on_progress()
+        finally:
+            self.clear()
+            self.writer = None
+
+    def _take(self) -> bytes:
+        """Concatenated protobuf messages are their merge."""
+        frames, count, size_bytes = self._frames, 0, 0
+        if self.size_bytes <= FRAME_BYTES:
+            self._frames = []
+            return b"".join(frames)
+        while count < len(frames) and size_bytes < FRAME_BYTES:
+            size_bytes += len(frames[count])
+            count += 1
+        self._frames = frames[count:]
+        return b"".join(frames[:count])

@@ -1,0 +1,371 @@
+"""One device's connection at the leader of its cell.
+
+Each device has a delivery stream of its own, so a shard move or a full window affects no other. When a
+connection ends, its writes finish first: a call that has no result by then was not executed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from contextvars import Context
+from typing import Any, Protocol
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import WINDOW_MESSAGES_MAX
+from kvraft.api.operations import operations
+from kvraft.api.reasons import Reason
+from kvraft.machine.users.accounts import sessions as session_rows
+from kvraft.node.deliveries.attachment import AttachOrder
+from kvraft.node.deliveries.delivery_stream import DeliveryStream
+from kvraft.node.deliveries.events import Attached, Closed, Delivered, QueueEmpty
+from kvraft.node.sharing import CONNECTION
+from kvraft.rpc import gate
+from kvraft.rpc.calls import CALL
+from kvraft.rpc.devices import sessions
+from kvraft.rpc.devices.credentials import DeviceCall, DeviceContext
+from kvraft.rpc.devices.host import DeviceHost
+from kvraft.rpc.devices.output import Event, Output
+from kvraft.rpc.failures import request_error_of
+from kvraft.rpc.redaction import visible_error
+from kvraft.rpc.rules import check_most
+from kvraft.rpc.users.checks import check_device_id, check_user_id
+from kvraft.rpc.users.receive_requests import WINDOW_MESSAGES_DEFAULT
+from kvraft.v1 import message_pb2
+from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
+from kvraft.v1.gateway_pb2 import MultiplexRequest
+from kvraft.wire.status import encode_status
+
+WINDOW_BYTES = 256 << 10
+"""Unacknowledged bytes, which the gateway may have to buffer."""
+
+_ATTACHMENT = 1
+_ACKNOWLEDGE = operations()[message_pb2.ReceiveCommand.Acknowledge]
+_ANY_ACKNOWLEDGEMENT = message_pb2.ReceiveCommand.Acknowledge()
+_QUEUE_EMPTY = ConnectDeviceResponse(queue_empty=True).SerializeToString()
+_RESUMED = (Reason.NOT_LEADER, Reason.SHARD_MOVED, Reason.SESSION_EXPIRED, Reason.RIGHTS_CHANGED)
+"""After these, the gateway opens the handle again, so the session stays."""
+
+
+class Carrier(Protocol):
+    """The Multiplex stream, as its devices see it."""
+
+    host: DeviceHost
+    output: Output
+    connection: str
+
+    @property
+    def lease_id(self) -> int: ...
+
+    def mark(self, device: Device) -> None:
+        """Has `Device.drain` called when the output has room."""
+        ...
+
+    def forget(self, device: Device, *, closes_session: bool) -> None:
+        """Drops a device whose connection has ended."""
+        ...
+
+
+def address_of(handle: int) -> str:
+    """Returns the `gateway_address` of a connection's session."""
+    return f"kvraft:device/{handle:x}"
+
+
+class Device:
+    """A handle of a Multiplex stream."""
+
+    __slots__ = (
+        "_acknowledged_seq",
+        "_closes_session",
+        "_delivered_seq",
+        "_deliveries",
+        "_ending",
+        "_reported_seq",
+        "_taken_seq",
+        "_tasks",
+        "call",
+        "carrier",
+        "device_id",
+        "epoch",
+        "handle",
+        "is_open",
+        "unfinished",
+        "user_id",
+    )
+
+    def __init__(self, carrier: Carrier, handle: int, token: str) -> None:
+        self.carrier = carrier
+        self.handle = handle
+        self.call = DeviceCall(carrier.host, DeviceContext(carrier.connection, token), self.end)
+        self.user_id = self.device_id = ""
+        self.epoch = 0
+        self.is_open = False
+        self.unfinished = 0
+        """Work for which the end of the connection waits. Each needs a `finish`."""
+        self._tasks: dict[object, asyncio.Task[None]] = {}
+        """Work that the end of the connection cancels."""
+        self._deliveries: DeliveryStream | None = None
+        self._delivered_seq = 0
+        """The last one that the device has received, possibly from another leader."""
+        self._acknowledged_seq = 0
+        self._taken_seq = 0
+        """The last one that this attachment has produced. Only those up to it can be acknowledged."""
+        self._reported_seq = 0
+        self._ending: RequestError | None = None
+        self._closes_session = False
+
+    # --- tasks ----------------------------------------------------------------------------------
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Runs work on behalf of the device."""
+        variables = Context()
+        variables.run(CALL.set, self.call)
+        variables.run(CONNECTION.set, self.carrier.connection)
+        return asyncio.get_running_loop().create_task(work, context=variables)
+
+    def run_while_open(self, key: object, work: Coroutine[Any, Any, None] | None) -> None:
+        """Replaces the work under a key. It is cancelled when the connection ends."""
+
+        def on_done(done: asyncio.Task[None]) -> None:
+            if self._tasks.get(key) is done:
+                del self._tasks[key]
+
+        if (earlier := self._tasks.pop(key, None)) is not None:
+            earlier.cancel()
+        if work is not None:
+            self._tasks[key] = task = self.spawn(work)
+            task.add_done_callback(on_done)
+
+    def finish(self) -> None:
+        """Ends one piece of `unfinished` work."""
+        self.unfinished -= 1
+        if self._ending is not None:
+            self._close_if_finished()
+
+    def error_of(self, error: Exception) -> RequestError:
+        """Returns what the device may know of an exception."""
+        failure = request_error_of(error, self.carrier.host.node.fail, "ConnectDevice")
+        error.__traceback__ = error.__context__ = None
+        variables = Context()
+        variables.run(CALL.set, self.call)
+        return variables.run(visible_error, failure)
+
+    # --- opening --------------------------------------------------------------------------------
+
+    def open(self, request: MultiplexRequest.Open) -> asyncio.Task[None]:
+        """Authenticates the device, opens or finds its session, and attaches it."""
+        self.unfinished += 1
+        return self.spawn(self._open(request))
+
+    async def _open(self, request: MultiplexRequest.Open) -> None:
+        host, hello = self.carrier.host, request.hello
+        try:
+            self.user_id, self.device_id = await self.call.authenticate(hello.user_id, hello.device_id)
+            check_user_id("hello.user_id", self.user_id)
+            check_device_id("hello.device_id", self.device_id)
+            check_most("hello.window_messages", hello.window_messages, WINDOW_MESSAGES_MAX)
+            self.epoch = await self._session_epoch(request)
+            self.call.verify()
+            if self._ending is None:
+                self._attach(request)
+        except Exception as error:  # noqa: BLE001 - closes this connection only
+            self.end(self.error_of(error))
+        finally:
+            self.finish()
+        if self.is_open:
+            host.gate.calls.streams.add(self.call)
+
+    async def _session_epoch(self, request: MultiplexRequest.Open) -> int:
+        node, lease_id, address = self.carrier.host.node, self.carrier.lease_id, address_of(self.handle)
+        if request.is_resumed or not node.cells.serves(self.user_id):
+            await node.fresh()
+        if not node.cells.serves(self.user_id):
+            raise RequestError.of(Reason.SHARD_MOVED)
+        found = session_rows.find(node.state, self.user_id, self.device_id)
+        if found is not None and (found.lease_id, found.gateway_address) == (lease_id, address):
+            return found.epoch
+        self.call.verify()
+        try:
+            session = await sessions.connect(
+                node,
+                user_id=self.user_id,
+                device_id=self.device_id,
+                label=request.hello.label,
+                info=request.hello.info,
+                lease_id=lease_id,
+                gateway_address=address,
+                may_register=request.may_register and not request.is_resumed,
+                take_over=not request.is_resumed,
+            )
+        except RequestError as error:
+            if error.reason is Reason.SESSION_OPEN:
+                raise RequestError.of(Reason.SESSION_SUPERSEDED) from None
+            raise
+        return session.epoch
+
+    def _attach(self, request: MultiplexRequest.Open) -> None:
+        node, hello = self.carrier.host.node, request.hello
+        if not node.cells.serves(self.user_id):
+            raise RequestError.of(Reason.SHARD_MOVED)
+        self._deliveries = deliveries = node.deliveries.open_stream(self._on_ready)
+        order = AttachOrder(
+            attachment_id=_ATTACHMENT,
+            user_id=self.user_id,
+            device_id=self.device_id,
+            epoch=self.epoch,
+            window_messages=hello.window_messages or WINDOW_MESSAGES_DEFAULT,
+            window_bytes=WINDOW_BYTES,
+        )
+        node.deliveries.attach(deliveries, order)
+        first = deliveries.take()
+        if not isinstance(first, Attached):
+            assert isinstance(first, Closed), first
+            self._on_closed(first)
+            return
+        if request.is_resumed and hello.device_revision != first.device_revision:
+            raise RequestError.of(Reason.SESSION_CLOSED, "the device's queue was replaced; reconnect")
+        self._acknowledged_seq = self._reported_seq = first.ack_floor
+        self.acknowledge(_processed_seq(hello, first))
+        self._delivered_seq = max(self._acknowledged_seq, request.delivered_through_seq)
+        self.is_open = True
+        ready = ConnectDeviceResponse.Ready(
+            user_id=self.user_id,
+            device_id=self.device_id,
+            device_revision=first.device_revision,
+            processed_through_seq=self._acknowledged_seq,
+            expire_time=self._expire_time(),
+        )
+        self.carrier.output.event(Event(handle=self.handle, opened=ready))
+
+    def _expire_time(self) -> Timestamp | None:
+        expire_ms = 0 if self.call.judgement is None else self.call.judgement.expire_ms
+        return Timestamp(seconds=expire_ms // 1_000, nanos=expire_ms % 1_000 * 10**6) if expire_ms else None
+
+    def refresh(self, token: str) -> None:
+        """Replaces the token, or ends the connection."""
+        self.run_while_open("refresh", self._refresh(token))
+
+    async def _refresh(self, token: str) -> None:
+        try:
+            await self.call.refresh(token, self.user_id, self.device_id)
+        except Exception as error:  # noqa: BLE001 - closes this connection only
+            self.end(self.error_of(error))
+        else:
+            refreshed = ConnectDeviceResponse.Refreshed(expire_time=self._expire_time())
+            self.carrier.output.event(Event(handle=self.handle, refreshed=refreshed))
+
+    # --- deliveries -----------------------------------------------------------------------------
+
+    def _on_ready(self) -> None:
+        self.carrier.mark(self)
+
+    def drain(self) -> None:
+        """Moves the events of the delivery stream to the output. Raises StorageError."""
+        deliveries, output = self._deliveries, self.carrier.output
+        if deliveries is None:
+            return
+        if self.call.is_lapsed():
+            self.end(self.call.lapse_error())
+        while (event := deliveries.take()) is not None:
+            if type(event) is Delivered:
+                seq = event.seq
+                self._taken_seq = seq or self._taken_seq
+                if self.is_open and (seq > self._delivered_seq or not seq):
+                    output.delivery(self.handle, seq, event.encoded)
+            elif type(event) is QueueEmpty and self.is_open:
+                output.event(Event(handle=self.handle, frame=_QUEUE_EMPTY))
+            elif type(event) is Closed:
+                self._on_closed(event)
+                return
+        if self._acknowledged_seq > self._reported_seq:
+            self._report()
+
+    def on_acknowledgement(self, through_seq: int) -> None:
+        """Takes an acknowledgement from the device. Raises RequestError."""
+        gate.admit(_ACKNOWLEDGE, _ANY_ACKNOWLEDGEMENT, self.call)
+        self.acknowledge(through_seq)
+
+    def acknowledge(self, through_seq: int) -> None:
+        """Acknowledges messages, including those that another leader delivered and this one has yet to."""
+        if through_seq > self._acknowledged_seq:
+            self._acknowledged_seq = through_seq
+            self._report()
+
+    def _report(self) -> None:
+        through_seq = min(self._acknowledged_seq, self._taken_seq)
+        if through_seq > self._reported_seq and self._deliveries is not None:
+            self._reported_seq = through_seq
+            node = self.carrier.host.node
+            due_ms = node.deliveries.deadline_ms
+            node.deliveries.acknowledge(
+                self._deliveries, _ATTACHMENT, through_seq=through_seq, seqs=(), refusals=()
+            )
+            if node.deliveries.deadline_ms < due_ms:
+                node.wake()
+
+    # --- ending ---------------------------------------------------------------------------------
+
+    def _on_closed(self, closed: Closed) -> None:
+        self._release_deliveries()
+        if closed.reason is not None:
+            reason = closed.reason
+            if reason is Reason.NOT_LEADER and self.carrier.host.node.knows_all_committed:
+                reason = Reason.SHARD_MOVED
+            self.end(RequestError(reason, closed.message))
+        self._close_if_finished()
+
+    def _release_deliveries(self) -> None:
+        if self._deliveries is not None:
+            deliveries, self._deliveries = self._deliveries, None
+            deliveries.close()
+
+    def end(self, error: RequestError, *, is_broken: bool = False) -> None:
+        """Begins to end the connection. Pending acknowledgements are applied before its session is closed."""
+        if self._ending is not None:
+            return
+        node = self.carrier.host.node
+        if error.reason.action == "repeat elsewhere" and (node.is_stopping or not node.knows_all_committed):
+            error = RequestError.of(Reason.NOT_LEADER)
+        self._ending, self.is_open = error, False
+        self._closes_session = error.reason not in _RESUMED
+        self.carrier.host.gate.calls.streams.discard(self.call)
+        for task in self._tasks.values():
+            task.cancel()
+        if self._deliveries is not None:
+            attachment = self._deliveries.attachments.get(_ATTACHMENT)
+            if is_broken and attachment is not None and not attachment.unconfirmed:
+                self._release_deliveries()
+            else:
+                node.deliveries.detach(self._deliveries, _ATTACHMENT)
+        self._close_if_finished()
+
+    def _close_if_finished(self) -> None:
+        if self._ending is not None and not self.unfinished and self._deliveries is None:
+            self.unfinished = 1  # closed only once
+            self.carrier.output.event(Event(handle=self.handle, closed_status=encode_status(self._ending)))
+            self._forget(closes_session=self._closes_session)
+
+    def abandon(self) -> None:
+        """Drops the connection because its stream has ended or was replaced. The session stays."""
+        if self._deliveries is not None:
+            self.carrier.host.node.deliveries.interrupt(self._deliveries)  # counts no failed delivery
+            self._release_deliveries()
+        self.unfinished += 1  # never closed
+        self.end(RequestError.of(Reason.NOT_LEADER))
+        self._forget(closes_session=False)
+
+    def _forget(self, *, closes_session: bool) -> None:
+        self.call.on_end = _ignore  # breaks the reference cycle, because nodes rarely collect garbage
+        self.carrier.forget(self, closes_session=closes_session and self.epoch > 0)
+
+
+def _ignore(_: RequestError) -> None: ...
+
+
+def _processed_seq(hello: ConnectDeviceRequest.Hello, attached: Attached) -> int:
+    """Returns the device's cursor, or 0 if it belongs to a queue that was replaced."""
+    seq = hello.processed_through_seq
+    is_current = hello.device_revision == attached.device_revision or seq <= attached.skipped_through_seq
+    return seq if is_current and seq < attached.next_seq else 0

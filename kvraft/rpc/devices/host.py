@@ -1,0 +1,22 @@
+"""What the devices of one node share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from kvraft.node.serving import Serving
+from kvraft.rpc.authority import Authority
+from kvraft.rpc.gate import Gate
+from kvraft.rpc.header import ResponseHeaders
+
+
+class DeviceHost(NamedTuple):
+    """The parts of the client port that serve devices."""
+
+    node: Serving
+    headers: ResponseHeaders
+    gate: Gate
+    authority: Authority
+    servicers: Mapping[str, object]
+    """By service name, as in `kvraft.rpc.registry`."""

@@ -1,0 +1,102 @@
+"""Encodes and buffers the events of one Multiplex stream. Those that occur for every message are written
+without protobuf objects."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+
+from kvraft.machine.protowire import Writer
+from kvraft.v1.device_pb2 import ConnectDeviceResponse
+from kvraft.v1.gateway_pb2 import MultiplexResponse
+
+RESPONSE_BYTES = 256 << 10
+"""A response ends when it has this size. Its last event may exceed it."""
+BUFFERED_BYTES_MAX = 1 << 20
+"""Beyond it, the stream takes no commands and no deliveries."""
+
+Event = MultiplexResponse.Event
+_EVENTS = MultiplexResponse.EVENTS_FIELD_NUMBER
+_HANDLE, _FRAME = Event.HANDLE_FIELD_NUMBER, Event.FRAME_FIELD_NUMBER
+_RESPONDED, _DELIVERED = Event.RESPONDED_ID_FIELD_NUMBER, Event.DELIVERED_THROUGH_SEQ_FIELD_NUMBER
+_RESULTS = ConnectDeviceResponse.RESULTS_FIELD_NUMBER
+_DELIVERIES = ConnectDeviceResponse.DELIVERIES_FIELD_NUMBER
+_ID, _RESPONSE = (
+    ConnectDeviceResponse.Result.ID_FIELD_NUMBER,
+    ConnectDeviceResponse.Result.RESPONSE_FIELD_NUMBER,
+)
+
+
+class Output:
+    """The events that have not been sent."""
+
+    __slots__ = ("_events", "_is_discarding", "_sent", "_writer", "is_due", "size_bytes")
+
+    def __init__(self) -> None:
+        self._events = deque[bytes]()
+        self._writer = Writer()
+        self._sent = asyncio.Event()
+        self._is_discarding = False
+        self.size_bytes = 0
+        self.is_due = asyncio.Event()
+        """Wakes the task that sends."""
+
+    @property
+    def is_full(self) -> bool:
+        return self.size_bytes >= BUFFERED_BYTES_MAX
+
+    def event(self, event: Event) -> None:
+        self._append(event.SerializeToString())
+
+    def response(self, handle: int, call_id: int, response: bytes) -> None:
+        """Adds the encoded response of a call."""
+        writer = self._writer
+        writer.integer(_ID, call_id)
+        writer.data(_RESPONSE, response)
+        self._relayed(handle, _RESULTS, writer.take(), _RESPONDED, call_id)
+
+    def delivery(self, handle: int, seq: int, delivery: bytes) -> None:
+        """Adds an encoded `Delivery`."""
+        self._relayed(handle, _DELIVERIES, delivery, _DELIVERED, seq)
+
+    def _relayed(self, handle: int, frame_field: int, content: bytes, kind_field: int, number: int) -> None:
+        writer = self._writer
+        writer.data(frame_field, content)
+        frame = writer.take()
+        writer.integer(_HANDLE, handle)
+        writer.data(_FRAME, frame)
+        writer.integer(kind_field, number)
+        self._append(writer.take())
+
+    def _append(self, event: bytes) -> None:
+        if not self._is_discarding:
+            self._events.append(event)
+            self.size_bytes += len(event)
+            self.is_due.set()
+
+    def take(self) -> bytes:
+        """Returns the next MultiplexResponse, which is empty if there are no events."""
+        events, writer, size_bytes = self._events, self._writer, 0
+        while events and size_bytes < RESPONSE_BYTES:
+            event = events.popleft()
+            size_bytes += len(event)
+            writer.data(_EVENTS, event)
+        self.size_bytes -= size_bytes
+        return writer.take()
+
+    def note_sent(self) -> None:
+        """Reports that what was taken has been sent."""
+        if not self.is_full:
+            self._sent.set()
+            self._sent.clear()
+
+    def discard(self) -> None:
+        """Drops all events, now and later, because the stream has ended."""
+        self._is_discarding, self.size_bytes = True, 0
+        self._events.clear()
+        self.note_sent()
+
+    async def until_room(self) -> None:
+        """Waits while the buffer is full."""
+        while self.is_full:
+            await self._sent.wait()

@@ -1,0 +1,243 @@
+"""GatewayService: the stream on which a gateway carries its devices to this cell's leader.
+
+The gateway is not trusted. It acts only for the tokens that it presents, and a stream without devices is
+closed. A stream ends when this node stops leading, after its writes have finished or `DRAIN_S`.
+"""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
+from kvraft.api.reasons import Reason
+from kvraft.machine import features
+from kvraft.node import levels
+from kvraft.node.sharing import CONNECTION
+from kvraft.rpc import sending
+from kvraft.rpc.calls import CALL, DRAIN_S
+from kvraft.rpc.context import Context
+from kvraft.rpc.devices import presence, sessions
+from kvraft.rpc.devices.calls import DeviceCalls
+from kvraft.rpc.devices.device import Device
+from kvraft.rpc.devices.gateways import Gateway
+from kvraft.rpc.devices.host import DeviceHost
+from kvraft.rpc.devices.output import Event, Output
+from kvraft.rpc.rules import check_count, invalid
+from kvraft.v1.gateway_pb2 import MultiplexRequest
+from kvraft.wire.status import encode_status
+
+KEY_BYTES = 32
+SILENCE_S = 10.0
+"""A stream is closed if its gateway has sent nothing, or has had no open device, for this long."""
+HEARTBEAT_S = 1.0
+_TICK_S = 0.25
+
+
+class DeviceServicer:
+    """Refuses devices that connect to a node."""
+
+    async def ConnectDevice(self, requests: AsyncIterator[object], _context: Context) -> None:
+        await anext(requests, None)
+        raise RequestError(Reason.UNIMPLEMENTED, "devices connect to `kvraft gateway`, not to a node")
+
+
+class GatewayServicer:
+    """Serves the gateways of one node."""
+
+    def __init__(self, host: DeviceHost) -> None:
+        self._host = host
+        self._calls = DeviceCalls(host)
+        self._gateways: dict[int, Gateway] = {}
+        """By lease ID."""
+
+    async def Multiplex(self, requests: AsyncIterator[MultiplexRequest], context: Context) -> None:
+        node = self._host.node
+        try:
+            async with asyncio.timeout(SILENCE_S):
+                first = await anext(requests, None)
+        except TimeoutError:
+            first = None
+        if first is None or len(first.gateway_key) != KEY_BYTES:
+            raise invalid("gateway_key", f"must have {KEY_BYTES} bytes in the first request")
+        if node.is_stopping or not node.knows_all_committed:
+            raise RequestError.of(Reason.NOT_LEADER)
+        if node.feature_level < features.GATEWAY_LEASES:
+            raise levels.too_low(features.GATEWAY_LEASES, node.feature_level)
+        lease_id = sessions.lease_of(first.gateway_key)
+        gateway = self._gateways.setdefault(lease_id, Gateway(node, lease_id))
+        gateway.streams += 1
+        try:
+            await _Stream(self._host, self._calls, gateway).serve(first, requests, context)
+        finally:
+            gateway.streams -= 1
+            if not gateway.streams:
+                self._gateways.pop(lease_id).stop()
+
+
+class _Stream:
+    """One Multiplex call. Implements `device.Carrier`."""
+
+    def __init__(self, host: DeviceHost, calls: DeviceCalls, gateway: Gateway) -> None:
+        self.host = host
+        self.output = Output()
+        self.connection = CONNECTION.get()
+        self.lease_id = gateway.lease_id
+        self._calls = calls
+        self._gateway = gateway
+        self._devices: dict[int, Device] = {}
+        self._due: dict[Device, None] = {}
+        """The devices whose delivery streams have events."""
+        self._opening: set[asyncio.Task[None]] = set()
+        self._silent_ticks = self._unused_ticks = 0
+        self._needs_heartbeat = True
+        self._is_deposed = False
+
+    async def serve(
+        self, first: MultiplexRequest, requests: AsyncIterator[MultiplexRequest], context: Context
+    ) -> None:
+        """Serves until the gateway leaves. Raises RequestError."""
+        tasks = [asyncio.create_task(each) for each in (self._read(first, requests), self._watch())]
+        for task in tasks:
+            task.add_done_callback(lambda _: self.output.is_due.set())
+        try:
+            while not any(task.done() for task in tasks):
+                self.output.is_due.clear()
+                await self._send(context)
+                if self._is_deposed and not self._devices and not self.output.size_bytes:
+                    raise RequestError.of(Reason.NOT_LEADER)
+                await self.output.is_due.wait()
+            for task in tasks:
+                if task.done():
+                    task.result()
+        finally:
+            for task in tasks:
+                task.cancel()
+            for device in list(self._devices.values()):
+                device.abandon()
+            self._due.clear()
+            self.output.discard()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    # --- events ---------------------------------------------------------------------------------
+
+    def mark(self, device: Device) -> None:
+        self._due[device] = None
+        self.output.is_due.set()
+
+    async def _send(self, context: Context) -> None:
+        """Sends one response, and makes the next one due if there is more."""
+        output, due = self.output, self._due
+        for device in list(due)[:MULTIPLEX_COMMANDS_MAX]:
+            if output.is_full:
+                break
+            device.drain()
+            due.pop(device, None)
+        output.is_due.clear()
+        if (response := output.take()) or self._needs_heartbeat:
+            self._needs_heartbeat = False
+            await sending.write(context, response, sending.READER_TIMEOUT_S)
+            output.note_sent()
+        if due or output.size_bytes:
+            output.is_due.set()
+            await asyncio.sleep(0)
+
+    # --- commands -------------------------------------------------------------------------------
+
+    async def _read(
+        self, request: MultiplexRequest | None, requests: AsyncIterator[MultiplexRequest]
+    ) -> None:
+        while request is not None:
+            self._silent_ticks = 0
+            check_count("commands", request.commands, MULTIPLEX_COMMANDS_MAX, least=0)
+            stream_call = CALL.get()
+            for command in request.commands:
+                self._execute(command)
+            CALL.set(stream_call)
+            self._calls.submit()
+            del request
+            await asyncio.sleep(0)
+            await self.output.until_room()
+            request = await anext(requests, None)
+
+    def _execute(self, command: MultiplexRequest.Command) -> None:
+        kind, device = command.WhichOneof("command"), self._devices.get(command.handle)
+        if kind == "open":
+            self._open(command.handle, command.open)
+        elif device is None:
+            return
+        elif kind == "close":
+            device.end(RequestError.of(Reason.SESSION_CLOSED), is_broken=command.close.is_broken)
+        elif device.is_open:
+            CALL.set(device.call)
+            try:
+                if device.call.is_lapsed():
+                    raise device.call.lapse_error()
+                if kind == "call":
+                    self._calls.execute(device, command.call)
+                elif kind == "acknowledge_through_seq":
+                    device.on_acknowledgement(command.acknowledge_through_seq)
+                elif kind == "refresh_token":
+                    device.refresh(command.refresh_token)
+                elif kind == "watch_presence":
+                    presence.watch(device, command.watch_presence.user_ids)
+            except Exception as error:  # noqa: BLE001 - closes this connection only
+                device.end(device.error_of(error))
+
+    def _open(self, handle: int, request: MultiplexRequest.Open) -> None:
+        if handle in self._devices:
+            raise invalid("handle", "is already open")
+        refusal = None
+        if self._is_deposed:
+            refusal = RequestError.of(Reason.NOT_LEADER)
+        elif len(self._opening) >= 2 * MULTIPLEX_OPENING_MAX:
+            refusal = errors.overloaded("too many devices are connecting")
+        if refusal is not None:
+            self.output.event(Event(handle=handle, closed_status=encode_status(refusal)))
+            return
+        if (earlier := self._gateway.devices.get(handle)) is not None:
+            earlier.abandon()
+        device = self._devices[handle] = self._gateway.devices[handle] = Device(
+            self, handle, request.hello.token
+        )
+        task = device.open(request)
+        self._opening.add(task)
+        task.add_done_callback(self._opening.discard)
+
+    def forget(self, device: Device, *, closes_session: bool) -> None:
+        if self._devices.get(device.handle) is device:
+            del self._devices[device.handle], self._gateway.devices[device.handle]
+            self._is_deposed = self._is_deposed or not self.host.node.knows_all_committed
+            if closes_session:
+                self._gateway.close_session(device.user_id, device.device_id, device.epoch)
+
+    # --- time -----------------------------------------------------------------------------------
+
+    async def _watch(self) -> None:
+        """Raises RequestError when the stream must end. Counts ticks, so a pause of this node counts once."""
+        node, ticks = self.host.node, 0
+        while not self._is_deposed and node.knows_all_committed and not node.is_stopping:
+            await asyncio.sleep(_TICK_S)
+            ticks += 1
+            self._silent_ticks += not self.output.is_full
+            self._unused_ticks += 1
+            if any(device.is_open for device in self._devices.values()):
+                self._unused_ticks = 0
+                self._gateway.start()
+            if max(self._silent_ticks, self._unused_ticks) * _TICK_S > SILENCE_S:
+                raise RequestError.of(Reason.CONNECTION_LOST, "the stream was silent or had no devices")
+            if not ticks % round(HEARTBEAT_S / _TICK_S / 2):
+                self._needs_heartbeat = True
+                self.output.is_due.set()
+        self._is_deposed = True
+        for position, device in enumerate(list(self._devices.values())):
+            device.end(RequestError.of(Reason.NOT_LEADER))
+            if not position % MULTIPLEX_COMMANDS_MAX:
+                await asyncio.sleep(0)
+        self.output.is_due.set()
+        await asyncio.sleep(DRAIN_S)
+        raise RequestError.of(Reason.NOT_LEADER)
