@@ -72,7 +72,7 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     multiple=True,
     default=[each.key for each in CONTENDERS],
     type=click.Choice([each.key for each in CONTENDERS]),
-    help="Contender to measure. rest is kvraft's REST and /v1/socket route.",
+    help="Contender to measure. kvraft has two: its device protocol, and REST with /v1/socket.",
 )
 @click.option(
     "--rounds", type=_COUNT, help="Number of rounds.  [default: 5 for saturation and cells, else 1]"

@@ -21,9 +21,10 @@ import (
 
 // Systems maps a name to a function that prepares the system and returns the constructor of its devices.
 var systems = map[string]func(endpoints []string) (func(*user) device, error){
-	"centrifugo":  centrifugoDevices,
-	"jetstream":   jetStreamDevices,
-	"kvraft-rest": restDevices,
+	"centrifugo":    centrifugoDevices,
+	"jetstream":     jetStreamDevices,
+	"kvraft-rest":   restDevices,
+	"kvraft-device": protocolDevices,
 }
 
 var (
