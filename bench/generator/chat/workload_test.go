@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,9 @@ type faultySystem struct {
 	hitsReceipt bool
 	fault       func(d delivery) []delivery
 	seen        int
+	// Whether the first send is refused, and whether it is delivered nevertheless.
+	refuses, deliversRefused bool
+	hasRefused               atomic.Bool
 	// The sequence numbers leave gaps, so that a fault can assign others.
 	seq   uint64
 	mutex sync.Mutex
@@ -35,6 +39,12 @@ func (d faultyDevice) receive() error {
 
 func (d faultyDevice) send(_ context.Context, m *message) error {
 	time.Sleep(time.Millisecond)
+	if d.system.refuses && !d.system.hasRefused.Swap(true) {
+		if d.system.deliversRefused {
+			time.AfterFunc(time.Millisecond/2, func() { d.system.enqueue(m.recipients[0], d.id, m.payload) })
+		}
+		return kvraftError("OVERLOADED", "", true, false, time.Second)
+	}
 	for _, recipient := range m.recipients {
 		d.system.enqueue(recipient, d.id, m.payload)
 	}
@@ -81,7 +91,8 @@ func TestVerification(t *testing.T) {
 		for _, hitsReceipt := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/receipt=%t", name, hitsReceipt), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					if got := chatThrough(t, &faultySystem{hitsReceipt: hitsReceipt, fault: each.fault}); got != each.want {
+					s := &faultySystem{hitsReceipt: hitsReceipt, fault: each.fault}
+					if got := chatThrough(t, s, backoff).Verdict; got != each.want {
 						t.Errorf("got %+v, want %+v", got, each.want)
 					}
 				})
@@ -90,17 +101,38 @@ func TestVerification(t *testing.T) {
 	}
 }
 
-func chatThrough(t *testing.T, s *faultySystem) verdict {
+func TestRefusals(t *testing.T) {
+	for _, each := range []struct {
+		policy          retryPolicy
+		deliversRefused bool
+		dropped         int
+		want            verdict
+	}{{backoff, false, 0, verdict{}}, {drop, false, 1, verdict{}}, {drop, true, 1, verdict{Unexpected: 1}}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &faultySystem{refuses: true, deliversRefused: each.deliversRefused}
+			s.fault = func(d delivery) []delivery { return []delivery{d} }
+			got := chatThrough(t, s, each.policy)
+			if got.Refused.Count != 1 || got.Dropped != each.dropped || got.Verdict != each.want {
+				t.Errorf("%+v: got %+v", each, got)
+			}
+			if hasWaited := got.Completed.MaxMs > 1_000; hasWaited != (each.policy == backoff) {
+				t.Errorf("%+v: the slowest message took %g ms", each, got.Completed.MaxMs)
+			}
+		})
+	}
+}
+
+func chatThrough(t *testing.T, s *faultySystem, policy retryPolicy) report {
 	w := newWorkload(256)
 	for i := range 5 {
 		w.addUser(fmt.Sprint("user", i), "", func(u *user) device { return faultyDevice{u, s} })
 	}
-	for _, c := range []command{{Do: "connect", Users: 5}, {Do: "start", load: load{InFlight: 3, Retry: backoff}}} {
+	for _, c := range []command{{Do: "connect", Users: 5}, {Do: "start", load: load{InFlight: 3, Retry: policy}}} {
 		if err := w.execute(c); err != nil {
 			t.Fatal(err)
 		}
 	}
 	time.Sleep(50 * time.Millisecond) // on the test's fake clock
 	w.stop()
-	return w.report().Verdict
+	return w.report()
 }
