@@ -9,6 +9,9 @@ import socket
 from dataclasses import dataclass
 from pathlib import Path
 
+READER_ADDRESS = "kvraft:sse"
+"""The `gateway_address` of the session of a device that reads over SSE."""
+
 
 class AddressError(Exception):
     """An address cannot be bound."""

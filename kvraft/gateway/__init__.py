@@ -13,8 +13,10 @@ It is stateless and has no permissions of its own: each client's credentials are
     writing          fast JSON encoding of responses
     streams          SSE streams of key changes, messages and presence
     reader_sessions  sessions for devices that read over SSE
+    reader_leases    the same on a lease for each reader, for clusters below feature level 3
     presence         presence subscriptions that fail over
     devices          the device protocol: one connection for everything that a phone or browser does
+    multiplexing     carries those connections over one stream per cell
     sockets          message delivery, acknowledgement and presence over WebSocket
     media_upload     streamed uploads of media files
     media_download   ranged downloads of media files

@@ -19,7 +19,8 @@ from kvraft.client.wire import tracing
 from kvraft.gateway import metrics, relay, sockets, unary
 from kvraft.gateway.calls import Headers, Shared
 from kvraft.gateway.devices import endpoints
-from kvraft.gateway.devices.multiplexer import Multiplexer
+from kvraft.gateway.devices.connection import Devices
+from kvraft.gateway.devices.outbox import Total
 from kvraft.gateway.grpc_frames import is_grpc
 from kvraft.gateway.identity import origin_refusal
 from kvraft.gateway.open_streams import OpenStreams
@@ -43,7 +44,7 @@ class Gateway:
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
         self._shared = Shared(backend, self._streams)
-        self._devices = Multiplexer(backend, self._streams, self._meters)
+        self._devices = Devices(self._shared, self._meters, Total())
         routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)
         rest = Tickets(backend, settings.origins, routes)
         self._rest = let_in(settings.origins, rest) if settings.origins else rest
@@ -87,7 +88,7 @@ class Gateway:
             response = Response(refusal.body, refusal.status, media_type=TYPE)
             await WebSocket(scope, receive, send).send_denial_response(response)
         elif scope["path"] == endpoints.SOCKET_PATH:
-            await endpoints.serve_socket(self._shared, self._devices, scope, receive, send)
+            await endpoints.serve_socket(self._devices, scope, receive, send)
         else:
             await sockets.serve(self._backend, self._streams, WebSocket(scope, receive, send))
 
@@ -95,7 +96,7 @@ class Gateway:
         """Answers a request, and counts it."""
         is_call = is_grpc(scope, headers)
         if is_call and scope["path"] == endpoints.GRPC_PATH:
-            await endpoints.serve_grpc(self._shared, self._devices, scope, receive, send)
+            await endpoints.serve_grpc(self._devices, scope, receive, send)
             return
         rpc = unary.unary_methods().get(scope["path"])
         if rpc is None or not is_call or self._streams.is_stopping:
@@ -130,7 +131,7 @@ class Gateway:
             await send({"type": "lifespan.startup.complete"})
             await receive()
             ended.set()
-        await self._devices.close()
+        await self._shared.cells.close()
         await self._backend.close()
         await send({"type": "lifespan.shutdown.complete"})
 

@@ -17,6 +17,7 @@ from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
 from kvraft.api.operations import Operation, operations
 from kvraft.client.errors import Unauthenticated
 from kvraft.gateway import grpc_frames, reader_sessions
+from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.proxy.budget import Budget, Upload
@@ -41,6 +42,10 @@ class Shared:
     backend: Backend
     streams: OpenStreams = field(default_factory=OpenStreams)
     budget: Budget = field(default_factory=Budget)
+    cells: Multiplexer = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams))
 
 
 class Call:

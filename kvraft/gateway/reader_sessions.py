@@ -1,52 +1,55 @@
 """Sessions for devices that read their messages over SSE, so that they count as online.
 
-The gateway opens the session with the reader's own token, on a lease of its own. It never replaces another
-session: it waits until that one ends. Readers do not know the epoch, so the gateway substitutes it in
-acknowledgements with epoch 0. Any gateway recognizes such a session by its `ADDRESS`.
+The session is on the gateway's lease, and is opened with the reader's own token. It replaces only that of
+another reader, and otherwise waits until the device's session ends. Readers do not know the epoch, so the
+gateway substitutes it in acknowledgements with epoch 0. Any gateway recognizes such a session by its
+`READER_ADDRESS`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
+import random
 from collections.abc import AsyncGenerator
-from contextlib import aclosing, suppress
-from typing import Any, NamedTuple
+from contextlib import aclosing
+from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
-from kvraft.api.operations import operations
+from kvraft.api.addresses import READER_ADDRESS
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
-from kvraft.client.users.session_watch import SessionEventKind, SessionWatch
+from kvraft.gateway import reader_leases
+from kvraft.gateway.multiplexing.handle import Handle
+from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.proxy.backend import Caller
-from kvraft.v1 import lease_pb2, message_pb2, session_pb2
+from kvraft.proxy.problems import as_node
+from kvraft.v1 import message_pb2, session_pb2
+from kvraft.v1.device_pb2 import ConnectDeviceResponse
+from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 
-ADDRESS = "kvraft:sse"
-"""The `gateway_address` of these sessions."""
-TTL_S = 15
-"""How long a session outlives a gateway that crashed."""
 PROBE_INTERVAL_S = 2.0
 """Interval of comments on such a stream. Over HTTP/1.1, only a write detects that the reader has left."""
-_RENEWALS_PER_TTL = 3
-_RETRY_S = 1.0
-_RELEASE_TIMEOUT_S = 2.0
+_RETRY_S = (1.0, 3.0)
 _ACKNOWLEDGE_ATTEMPTS = 3
-_OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
-_METHODS = {
-    method.name: method
-    for module in (lease_pb2, message_pb2, session_pb2)
-    for service in module.DESCRIPTOR.services_by_name.values()
-    for method in service.methods
-}
+_NEEDS_OWN_LEASE = (Reason.FEATURE_LEVEL, Reason.UNIMPLEMENTED, Reason.SHARD_MOVED)
+_ACKNOWLEDGE = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name[
+    "AcknowledgeMessages"
+]
+_GET_SESSION = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["GetSession"]
 
 
-async def _call(caller: Caller, request: Message, timeout_s: float | None = None) -> Any:
-    return await caller.call(_METHODS[operations()[type(request)].name], request, timeout_s)
+class Reading(Protocol):
+    """The call of a reader."""
+
+    caller: Caller
+    token: str
 
 
 async def while_online(
-    caller: Caller,
+    cells: Multiplexer,
+    call: Reading,
     request: message_pb2.PullMessagesRequest,
     events: AsyncGenerator[bytes, None],
     *,
@@ -56,10 +59,14 @@ async def while_online(
     is refused if `is_required`, and otherwise reads without it. Raises KvraftError."""
     async with aclosing(events):
         first = await anext(events)  # validates the request and counts the stream against the policy
-        session = _ReaderSession(caller, request.user_id, request.device_id)
+        started: asyncio.Future[PermissionDenied | None] = asyncio.get_running_loop().create_future()
+        keeper = None
         try:
             try:
-                await session.start()
+                call.caller.allowance.check_method("OpenSession")
+                keeper = asyncio.create_task(_keep_session(cells, call, request, started))
+                if (refusal := await started) is not None:
+                    raise refusal
             except PermissionDenied:
                 if is_required:
                     raise
@@ -68,119 +75,78 @@ async def while_online(
             async for event in events:
                 yield event
         finally:
-            await session.close()
+            if keeper is not None:
+                keeper.cancel()
+                await asyncio.wait((keeper,))
 
 
-class _Current(NamedTuple):
-    """The session that a device has, whoever holds it."""
+class _Reader(Handle):
+    """A handle that receives nothing. The leader opens a session whenever its device has none."""
 
-    epoch: int
-    watch_revision: int
-    """Its end is reported after this revision. In a sharded cluster it is cell 0's, unlike the epoch."""
+    __slots__ = ("_device_id", "error", "has_changed")
+
+    def __init__(self, token: str, user_id: str, device_id: str, *, is_new: bool) -> None:
+        super().__init__()
+        self.token, self.user_id, self._device_id, self.is_new = token, user_id, device_id, is_new
+        self.error: Exception | None = None
+        self.has_changed = asyncio.Event()
+
+    def open_command(self) -> MultiplexRequest.Open:
+        hello = {"token": self.token, "user_id": self.user_id, "device_id": self._device_id}
+        return MultiplexRequest.Open(hello=hello, is_resumed=not self.is_new, is_reader=True)
+
+    def on_opened(self, _ready: ConnectDeviceResponse.Ready) -> None:
+        self.has_changed.set()
+
+    def on_event(self, _kind: str | None, _event: MultiplexResponse.Event) -> None:
+        """There are none."""
+
+    def end(self, error: Exception) -> None:
+        self.has_ended, self.error = True, error
+        self.has_changed.set()
 
 
-class _ReaderSession:
-    """The lease and session of one stream."""
+async def _keep_session(
+    cells: Multiplexer,
+    call: Reading,
+    request: message_pb2.PullMessagesRequest,
+    started: asyncio.Future[PermissionDenied | None],
+) -> None:
+    """Keeps a session until it is cancelled, and reports the outcome of the first attempt. Errors other than
+    a lack of permission are retried, because a reader must be able to drain its queue."""
 
-    __slots__ = ("_caller", "_device_id", "_epoch", "_lease_id", "_task", "_user_id")
+    def report(outcome: PermissionDenied | None) -> None:
+        if not started.done():
+            started.set_result(outcome)
 
-    def __init__(self, caller: Caller, user_id: str, device_id: str) -> None:
-        self._caller = caller
-        self._user_id = user_id
-        self._device_id = device_id
-        self._lease_id = 0
-        self._epoch = 0
-        self._task: asyncio.Task[None] | None = None
-
-    async def start(self) -> None:
-        """Makes the first attempt, and continues in the background. Raises PermissionDenied. Other errors
-        are retried, because a reader must be able to drain its queue, for example when the disk is full."""
-        self._caller.allowance.check_method("OpenSession")
+    while True:
+        reader = _Reader(call.token, request.user_id, request.device_id, is_new=not started.done())
+        cells.add(reader)
         try:
-            current = await self._open()
-        except PermissionDenied:
-            raise
-        except KvraftError:
-            current = None
-        self._task = asyncio.create_task(self._keep(current))
-
-    async def close(self) -> None:
-        """Closes the session. If that fails, it expires with the lease."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait((self._task,))
-        if self._epoch:
-            request = session_pb2.CloseSessionRequest(
-                user_id=self._user_id, device_id=self._device_id, epoch=self._epoch
-            )
-            with suppress(KvraftError):
-                await _call(self._caller, request, _RELEASE_TIMEOUT_S)
-
-    async def _keep(self, current: _Current | None) -> None:
-        """Renews the lease, and opens a session whenever the device has none."""
-        while True:
-            try:
-                current = current or await self._open()
-                async with asyncio.TaskGroup() as tasks:
-                    renewing = tasks.create_task(self._renew())
-                    await self._until_ended(current)
-                    renewing.cancel()
-            except* KvraftError:
-                await asyncio.sleep(_RETRY_S)
-            current = None
-
-    async def _open(self) -> _Current:
-        """Opens a session unless the device has one."""
-        self._epoch = 0
-        listed = await _call(self._caller, session_pb2.ListSessionsRequest(user_id=self._user_id))
-        found = next((each for each in listed.sessions if each.device_id == self._device_id), None)
-        if found is not None:
-            # Continuing an earlier stream's session avoids a gap when a reader reconnects with a new token.
-            self._lease_id = found.lease_id if found.gateway_address == ADDRESS else 0
-            if await self._renew_once():
-                self._epoch = found.epoch
-            return _Current(found.epoch, listed.header.revision)
-        if not await self._renew_once():
-            granted = await _call(self._caller, lease_pb2.GrantLeaseRequest(ttl_ms=TTL_S * 1_000))
-            self._lease_id = granted.lease.lease_id
-        request = session_pb2.OpenSessionRequest(
-            user_id=self._user_id,
-            device_id=self._device_id,
-            lease_id=self._lease_id,
-            gateway_address=ADDRESS,
-            mode=session_pb2.OPEN_MODE_FAIL_IF_OPEN,
-        )
-        self._epoch = int((await _call(self._caller, request)).session.epoch)
-        return _Current(self._epoch, listed.header.revision)
-
-    async def _renew(self) -> None:
-        """Raises KvraftError if the lease is gone, which after a restore no session event reports."""
-        while self._lease_id:
-            await asyncio.sleep(TTL_S / _RENEWALS_PER_TTL)
-            await _call(self._caller, lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
-
-    async def _renew_once(self) -> bool:
-        """Returns whether there is a lease."""
-        if self._lease_id:
-            try:
-                await _call(self._caller, lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
-            except KvraftError as error:
-                if error.reason != Reason.LEASE_NOT_FOUND.name:
-                    raise
-                self._lease_id = 0
-        return bool(self._lease_id)
-
-    async def _until_ended(self, current: _Current) -> None:
-        """Returns when a session ends or is replaced. The watch may first report earlier events."""
-        failover, start = self._caller.way().failover, current.watch_revision + 1
-        watch = SessionWatch(failover, user_ids=(self._user_id,), lease_id=0, from_revision=start)
-        async with aclosing(watch.batches()) as batches:
-            async for batch in batches:
-                for event in batch.events:
-                    # An opening shows that every earlier session has ended.
-                    ended_epoch = event.session.epoch - (event.kind in _OPENINGS)
-                    if event.session.device_id == self._device_id and ended_epoch >= current.epoch:
-                        return
+            while not reader.has_ended:
+                await reader.has_changed.wait()
+                reader.has_changed.clear()
+                if reader.is_open:
+                    report(None)
+        finally:
+            cells.remove(reader, is_broken=False)
+        assert reader.error is not None
+        if isinstance(reader.error, PermissionDenied):
+            report(reader.error)
+            return
+        if as_node(reader.error).reason in _NEEDS_OWN_LEASE:
+            break
+        report(None)
+        await asyncio.sleep(random.uniform(*_RETRY_S))
+    session = reader_leases.ReaderSession(call.caller, request.user_id, request.device_id)
+    try:
+        await session.start()
+        report(None)
+        await asyncio.Event().wait()
+    except PermissionDenied as error:
+        report(error)
+    finally:
+        await session.close()
 
 
 async def acknowledge(
@@ -188,7 +154,7 @@ async def acknowledge(
 ) -> Message:
     """Acknowledges with epoch 0 or, if the device has a reader's session, with its epoch. Raises
     KvraftError."""
-    method, attempt = _METHODS["AcknowledgeMessages"], request
+    method, attempt = _ACKNOWLEDGE, request
     for _ in range(_ACKNOWLEDGE_ATTEMPTS - 1):  # the session may change between two calls
         try:
             return await caller.call(method, attempt, timeout_s)
@@ -209,14 +175,14 @@ async def _reader_epoch(
     kind or the caller may not look."""
     lookup = session_pb2.GetSessionRequest(user_id=request.user_id, device_id=request.device_id)
     try:
-        found: session_pb2.GetSessionResponse = await _call(caller, lookup, timeout_s)
+        found: Any = await caller.call(_GET_SESSION, lookup, timeout_s)
     except PermissionDenied:
         return None
     except KvraftError as error:
         if error.reason != Reason.SESSION_NOT_FOUND.name:
             raise
         return 0
-    return found.session.epoch if found.session.gateway_address == ADDRESS else None
+    return found.session.epoch if found.session.gateway_address == READER_ADDRESS else None
 
 
 def _with_epoch(

@@ -106,7 +106,9 @@ class Rest:
             events, quiet_s = _events(call.caller, route, asked, request), None
             is_online = self._sse_online if online is None else online
             if is_online and isinstance(asked, message_pb2.PullMessagesRequest):
-                events = reader_sessions.while_online(call.caller, asked, events, is_required=bool(online))
+                events = reader_sessions.while_online(
+                    self._shared.cells, call, asked, events, is_required=bool(online)
+                )
                 quiet_s = reader_sessions.PROBE_INTERVAL_S
             return await streams.Events(self._shared.streams, events, quiet_s).begin()
         if route.method.server_streaming:

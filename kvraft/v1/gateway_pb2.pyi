@@ -28,16 +28,18 @@ class MultiplexRequest(_message.Message):
         close: MultiplexRequest.Close
         def __init__(self, handle: _Optional[int] = ..., open: _Optional[_Union[MultiplexRequest.Open, _Mapping]] = ..., call: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Call, _Mapping]] = ..., acknowledge_through_seq: _Optional[int] = ..., refresh_token: _Optional[str] = ..., watch_presence: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Subscription, _Mapping]] = ..., close: _Optional[_Union[MultiplexRequest.Close, _Mapping]] = ...) -> None: ...
     class Open(_message.Message):
-        __slots__ = ("hello", "is_resumed", "delivered_through_seq", "may_register")
+        __slots__ = ("hello", "is_resumed", "delivered_through_seq", "may_register", "is_reader")
         HELLO_FIELD_NUMBER: _ClassVar[int]
         IS_RESUMED_FIELD_NUMBER: _ClassVar[int]
         DELIVERED_THROUGH_SEQ_FIELD_NUMBER: _ClassVar[int]
         MAY_REGISTER_FIELD_NUMBER: _ClassVar[int]
+        IS_READER_FIELD_NUMBER: _ClassVar[int]
         hello: _device_pb2.ConnectDeviceRequest.Hello
         is_resumed: bool
         delivered_through_seq: int
         may_register: bool
-        def __init__(self, hello: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Hello, _Mapping]] = ..., is_resumed: _Optional[bool] = ..., delivered_through_seq: _Optional[int] = ..., may_register: _Optional[bool] = ...) -> None: ...
+        is_reader: bool
+        def __init__(self, hello: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Hello, _Mapping]] = ..., is_resumed: _Optional[bool] = ..., delivered_through_seq: _Optional[int] = ..., may_register: _Optional[bool] = ..., is_reader: _Optional[bool] = ...) -> None: ...
     class Close(_message.Message):
         __slots__ = ("is_broken",)
         IS_BROKEN_FIELD_NUMBER: _ClassVar[int]

@@ -8,13 +8,11 @@ cannot apply it twice.
 from __future__ import annotations
 
 import asyncio
-import secrets
 import time
 from collections.abc import Awaitable, Mapping
 from contextlib import ExitStack, suppress
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
-from google.protobuf.message import DecodeError
 from starlette.requests import ClientDisconnect
 
 from kvraft.api.errors import RequestError
@@ -22,18 +20,18 @@ from kvraft.api.limits import DEVICE_CALLS_MAX, FRAME_CALLS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
 from kvraft.gateway.calls import Shared
-from kvraft.gateway.devices import failures
-from kvraft.gateway.devices.methods import Method, method_named
 from kvraft.gateway.devices.outbox import BEHIND_BYTES, Outbox, Total
 from kvraft.gateway.metrics import Meters
+from kvraft.gateway.multiplexing import failures
+from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
+from kvraft.gateway.multiplexing.methods import Method, method_named
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.cells import claimed_user
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decode, invalid
 from kvraft.proxy.problems import stopping
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse, DeviceError
-from kvraft.v1.gateway_pb2 import MultiplexRequest
+from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 
-METHOD = "ConnectDevice"
 HELLO_S = 10.0
 CLOSE_S = 2.0
 """For the last frames."""
@@ -67,64 +65,15 @@ class Transport(Protocol):
     async def close(self, error: DeviceError | None) -> None: ...
 
 
-class Cell(Protocol):
-    """The stream to the leader of a connection's cell (`cell_stream`)."""
+class Devices(NamedTuple):
+    """What the connections of a gateway share."""
 
-    def submit(self, call: PendingCall) -> None: ...
-
-    def release(self, holder: PendingCall) -> None: ...
-
-    def command(self, handle: int, size_bytes: int = 0, **command: Any) -> MultiplexRequest.Command: ...
-
-    def remove(self, connection: Connection, *, is_broken: bool = False, closes: bool = True) -> None: ...
-
-
-class Cells(Protocol):
-    """All connections of this gateway (`multiplexer`)."""
-
+    shared: Shared
     meters: Meters
     backlog: Total
-    calls: dict[PendingCall, None]
-
-    def add(self, connection: Connection) -> None: ...
-
-    def remove(self, connection: Connection, *, is_broken: bool) -> None: ...
 
 
-class PendingCall:
-    """A call without a result."""
-
-    __slots__ = ("began_s", "call_id", "connection", "is_in_doubt", "is_sent", "method", "request", "slot")
-
-    def __init__(self, connection: Connection, call_id: int, method: Method, request: bytes) -> None:
-        self.connection = connection
-        self.call_id = call_id
-        self.method = method
-        self.request = request
-        self.began_s = time.monotonic()
-        self.is_sent = False
-        """Whether the node that has the connection's handle open was given it."""
-        self.is_in_doubt = False
-        """Whether an earlier attempt may have been applied."""
-        self.slot: object = None
-        """Its place in the admission control of its cell, while it has one."""
-
-    @property
-    def may_be_applied(self) -> bool:
-        return self.is_in_doubt or (self.is_sent and self.method.operation.changes_state)
-
-    @property
-    def is_repeatable(self) -> bool:
-        """Whether a second attempt cannot apply it twice."""
-        if self.method.operation.is_repeatable:
-            return True
-        with suppress(DecodeError):
-            request: Any = self.method.request.FromString(self.request)
-            return bool(getattr(request, "request_id", None) and request.request_id.idempotency_key)
-        return False
-
-
-class Connection:
+class Connection(Handle):
     """Its transport's task runs `run`. All other methods are called by its cell's stream, and do not wait."""
 
     __slots__ = (
@@ -135,8 +84,8 @@ class Connection:
         "_delivered_seq",
         "_error",
         "_hello",
-        "_is_ready",
         "_last_call_id",
+        "_meters",
         "_outbox",
         "_reading",
         "_refresh",
@@ -144,45 +93,27 @@ class Connection:
         "_shared",
         "_transport",
         "_watched",
-        "calls",
-        "cell",
-        "handle",
-        "has_ended",
-        "is_open",
-        "token",
-        "user_id",
     )
 
     _caller: Caller
     _reading: asyncio.Timeout
     """Interrupts the transport's task."""
 
-    def __init__(self, shared: Shared, cells: Cells, transport: Transport) -> None:
-        self._shared = shared
-        self._cells = cells
+    def __init__(self, devices: Devices, transport: Transport) -> None:
+        super().__init__()
+        self._shared, self._meters = devices.shared, devices.meters
+        self._cells = devices.shared.cells
         self._transport = transport
-        self._outbox = Outbox(transport.write, cells.backlog, self._on_progress)
-        self.handle = secrets.randbits(63) + 1
-        self.token = self.user_id = ""
+        self._outbox = Outbox(transport.write, devices.backlog, self._on_progress)
         self._hello = b""
         self._watched = b""
         """The encoded presence subscription."""
         self._refresh = ""
         """A token that no node has confirmed yet."""
-        self.calls: dict[int, PendingCall] = {}
         self._last_call_id = self._delivered_seq = self._acknowledged_seq = 0
         self._control_s = 0.0
         self._room: asyncio.Future[None] | None = None
-        self.cell: Cell | None = None
-        self.is_open = False
-        """Whether the leader of its cell has its handle open."""
-        self._is_ready = self.has_ended = False
         self._error: DeviceError | None = None
-
-    @property
-    def is_new(self) -> bool:
-        """Whether its hello has yet to be confirmed."""
-        return not self._is_ready
 
     # --- from the device ------------------------------------------------------------------------
 
@@ -286,7 +217,7 @@ class Connection:
             self._emit_error(call_id, "", failures.device_error(error))
             return
         if not self.has_ended:
-            pending = self.calls[call_id] = PendingCall(self, call_id, method, request)
+            pending = self.calls[call_id] = PendingCall(self, call_id, method, request, self._fail)
             self._cells.calls[pending] = None
             if self.cell is not None:
                 self.cell.submit(pending)
@@ -333,11 +264,10 @@ class Connection:
     # --- from its cell --------------------------------------------------------------------------
 
     def open_command(self) -> MultiplexRequest.Open:
-        """Returns the command that opens or resumes its handle."""
-        command = MultiplexRequest.Open(is_resumed=self._is_ready, delivered_through_seq=self._delivered_seq)
+        command = MultiplexRequest.Open(is_resumed=not self.is_new, delivered_through_seq=self._delivered_seq)
         command.hello.MergeFromString(self._hello)
         command.hello.token = self.token
-        if self._is_ready:
+        if not self.is_new:
             command.hello.processed_through_seq = self._acknowledged_seq
         with suppress(PermissionDenied):
             self._caller.allowance.check_method("RegisterDevice")
@@ -345,10 +275,8 @@ class Connection:
         return command
 
     def on_opened(self, ready: ConnectDeviceResponse.Ready) -> None:
-        """Continues at a leader. Its calls are submitted afterwards."""
-        self.is_open = True
-        if not self._is_ready:
-            self._is_ready, self.user_id = True, ready.user_id
+        if self.is_new:
+            self.user_id = ready.user_id
             self._delivered_seq = self._acknowledged_seq = ready.processed_through_seq
             hello = ConnectDeviceRequest.Hello.FromString(self._hello)
             hello.user_id, hello.device_id = ready.user_id, ready.device_id
@@ -364,31 +292,44 @@ class Connection:
         if self._watched:
             self._command(watch_presence=ConnectDeviceRequest.Subscription.FromString(self._watched))
 
-    def on_refreshed(self, refreshed: ConnectDeviceResponse.Refreshed) -> None:
-        self._refresh = ""
-        self._emit(ConnectDeviceResponse(refreshed=refreshed))
-        self._on_progress()
+    def on_event(self, kind: str | None, event: MultiplexResponse.Event) -> None:
+        if kind == "responded_id":
+            if (call := self.calls.get(event.responded_id)) is not None:
+                self._transport.expect(call.call_id, call.method)
+                self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
+                self._forget(call)
+                self._relay(event.frame)
+        elif kind == "delivered_through_seq":
+            self._delivered_seq = event.delivered_through_seq
+            self._relay(event.frame)
+        elif kind == "failed":
+            self._on_failed(event.failed)
+        elif kind == "refreshed":
+            self._refresh = ""
+            self._emit(ConnectDeviceResponse(refreshed=event.refreshed))
+            self._on_progress()
+        elif kind == "presence_status":
+            self._watched = b""
+            error = failures.from_node(event.presence_status, "WatchPresence", writes=False)
+            self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
+        elif event.frame:
+            self._relay(event.frame)
 
-    def on_presence_error(self, error: Exception) -> None:
-        self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
+    def _on_failed(self, failure: MultiplexResponse.Failure) -> None:
+        if (call := self.calls.get(failure.id)) is not None:
+            method, call.is_sent = call.method, False
+            error = failures.from_node(failure.status, method.name, writes=method.operation.changes_state)
+            if failure.is_interrupted:
+                call.is_in_doubt |= error.applied != "no"
+            else:
+                self._fail(call, error)
 
-    def on_frame(self, frame: bytes, delivered_seq: int = 0) -> None:
-        """Relays a frame."""
-        if delivered_seq:
-            self._delivered_seq = delivered_seq
+    def _relay(self, frame: bytes) -> None:
         if not self.has_ended and not self._outbox.put(frame):
             self._outbox.clear()
             self.end(RequestError(Reason.SLOW_READER, "the device did not read its frames; reconnect"), True)
 
-    def on_response(self, call: PendingCall, frame: bytes) -> None:
-        """Relays the response of a call."""
-        self._transport.expect(call.call_id, call.method)
-        self._cells.meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
-        self._forget(call)
-        self.on_frame(frame)
-
-    def fail(self, call: PendingCall, error: Exception) -> None:
-        """Gives a call an error as its result."""
+    def _fail(self, call: PendingCall, error: Exception) -> None:
         result = failures.device_error(error, is_in_doubt=call.may_be_applied)
         self._forget(call)
         self._emit_error(call.call_id, call.method.name, result)
@@ -401,11 +342,11 @@ class Connection:
             self._on_progress()
 
     def _emit_error(self, call_id: int, method: str, error: DeviceError) -> None:
-        self._cells.meters.note(method, Reason[error.reason].code, None)
+        self._meters.note(method, Reason[error.reason].code, None)
         self._emit(ConnectDeviceResponse(results=[ConnectDeviceResponse.Result(id=call_id, error=error)]))
 
     def _emit(self, frame: ConnectDeviceResponse) -> None:
-        self.on_frame(frame.SerializeToString())
+        self._relay(frame.SerializeToString())
 
     # --- ending ---------------------------------------------------------------------------------
 
@@ -427,7 +368,7 @@ class Connection:
 
     async def _close(self, *, is_gone: bool) -> None:
         outbox, error = self._outbox, self._error
-        self._cells.meters.note(METHOD, "OK" if error is None else Reason[error.reason].code, None)
+        self._meters.note(METHOD, "OK" if error is None else Reason[error.reason].code, None)
         try:
             if not is_gone:
                 if error is not None:

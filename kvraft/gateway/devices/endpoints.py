@@ -15,9 +15,8 @@ from kvraft.api.reasons import Applied, Reason
 from kvraft.gateway import grpc_frames
 from kvraft.gateway.calls import Shared, token_of
 from kvraft.gateway.devices import json_frames
-from kvraft.gateway.devices.connection import Connection, Frame
-from kvraft.gateway.devices.methods import Method
-from kvraft.gateway.devices.multiplexer import Multiplexer
+from kvraft.gateway.devices.connection import Connection, Devices, Frame
+from kvraft.gateway.multiplexing.methods import Method
 from kvraft.proxy.budget import Upload, too_large
 from kvraft.proxy.parsing import decode, invalid, is_cheap_json, off_loop
 from kvraft.proxy.problems import problem_of
@@ -135,21 +134,19 @@ def _error_of(error: DeviceError) -> RequestError:
     )
 
 
-async def serve_socket(
-    shared: Shared, cells: Multiplexer, scope: Scope, receive: Receive, send: Send
-) -> None:
+async def serve_socket(devices: Devices, scope: Scope, receive: Receive, send: Send) -> None:
     """Serves a WebSocket whose handshake was checked."""
     await receive()  # websocket.connect
     chosen = next((each for each in scope.get("subprotocols", ()) if each in (PROTOBUF, JSON)), None)
     await send({"type": "websocket.accept", "subprotocol": chosen})
-    socket = (_Socket if chosen == PROTOBUF else _JsonSocket)(shared, scope, receive, send)
-    await Connection(shared, cells, socket).run()
+    socket = (_Socket if chosen == PROTOBUF else _JsonSocket)(devices.shared, scope, receive, send)
+    await Connection(devices, socket).run()
 
 
-async def serve_grpc(shared: Shared, cells: Multiplexer, scope: Scope, receive: Receive, send: Send) -> None:
+async def serve_grpc(devices: Devices, scope: Scope, receive: Receive, send: Send) -> None:
     """Serves a ConnectDevice call."""
-    with Upload(shared.budget, receive) as upload, suppress(ClientDisconnect):
+    with Upload(devices.shared.budget, receive) as upload, suppress(ClientDisconnect):
         await send(grpc_frames.START)
         # h2corn holds the headers back until the body begins, and some clients wait for them.
         await send({"type": "http.response.body", "body": b"", "more_body": True})
-        await Connection(shared, cells, _Stream(shared, scope, upload, send)).run()
+        await Connection(devices, _Stream(devices.shared, scope, upload, send)).run()

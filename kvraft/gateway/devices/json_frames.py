@@ -6,7 +6,7 @@ from __future__ import annotations
 from google.protobuf.message import Message
 
 from kvraft.client.errors import InvalidArgument
-from kvraft.gateway.devices.methods import method_named
+from kvraft.gateway.multiplexing.methods import method_named
 from kvraft.gateway.reading import fill, parse
 from kvraft.gateway.writing import text_of
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse

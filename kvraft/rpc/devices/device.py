@@ -33,7 +33,7 @@ from kvraft.rpc.redaction import visible_error
 from kvraft.rpc.rules import check_most
 from kvraft.rpc.users.checks import check_device_id, check_user_id
 from kvraft.rpc.users.receive_requests import WINDOW_MESSAGES_DEFAULT
-from kvraft.v1 import message_pb2
+from kvraft.v1 import message_pb2, session_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest
 from kvraft.wire.status import encode_status
@@ -166,10 +166,7 @@ class Device:
             check_user_id("hello.user_id", self.user_id)
             check_device_id("hello.device_id", self.device_id)
             check_most("hello.window_messages", hello.window_messages, WINDOW_MESSAGES_MAX)
-            self.epoch = await self._session_epoch(request)
-            self.call.verify()
-            if self._ending is None:
-                self._attach(request)
+            await self._start(request)
         except Exception as error:  # noqa: BLE001 - closes this connection only
             self.end(self.error_of(error))
         finally:
@@ -177,13 +174,24 @@ class Device:
         if self.is_open:
             host.gate.calls.streams.add(self.call)
 
-    async def _session_epoch(self, request: MultiplexRequest.Open) -> int:
-        node, lease_id, address = self.carrier.host.node, self.carrier.lease_id, address_of(self.handle)
-        if request.is_resumed or not node.cells.serves(self.user_id):
+    async def _start(self, request: MultiplexRequest.Open) -> None:
+        self.epoch = await self._session_epoch(request)
+        self.call.verify()
+        if self._ending is None:
+            self._attach(request)
+
+    async def _find_session(self, *, is_fresh: bool) -> session_pb2.Session | None:
+        """Returns the device's session. Raises RequestError unless this cell serves it."""
+        node = self.carrier.host.node
+        if is_fresh or not node.cells.serves(self.user_id):
             await node.fresh()
         if not node.cells.serves(self.user_id):
             raise RequestError.of(Reason.SHARD_MOVED)
-        found = session_rows.find(node.state, self.user_id, self.device_id)
+        return session_rows.find(node.state, self.user_id, self.device_id)
+
+    async def _session_epoch(self, request: MultiplexRequest.Open) -> int:
+        node, lease_id, address = self.carrier.host.node, self.carrier.lease_id, address_of(self.handle)
+        found = await self._find_session(is_fresh=request.is_resumed)
         if found is not None and (found.lease_id, found.gateway_address) == (lease_id, address):
             return found.epoch
         self.call.verify()

@@ -27,6 +27,7 @@ from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.gateways import Gateway
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event, Output
+from kvraft.rpc.devices.reader import Reader
 from kvraft.rpc.rules import check_count, invalid
 from kvraft.v1.gateway_pb2 import MultiplexRequest
 from kvraft.wire.status import encode_status
@@ -201,9 +202,8 @@ class _Stream:
             return
         if (earlier := self._gateway.devices.get(handle)) is not None:
             earlier.abandon()
-        device = self._devices[handle] = self._gateway.devices[handle] = Device(
-            self, handle, request.hello.token
-        )
+        device = (Reader if request.is_reader else Device)(self, handle, request.hello.token)
+        self._devices[handle] = self._gateway.devices[handle] = device
         task = device.open(request)
         self._opening.add(task)
         task.add_done_callback(self._opening.discard)

@@ -300,7 +300,10 @@ type MultiplexRequest_Open struct {
 	// When resuming, the last sequence number that the gateway has passed to the device.
 	DeliveredThroughSeq uint64 `protobuf:"varint,3,opt,name=delivered_through_seq,json=deliveredThroughSeq,proto3" json:"delivered_through_seq,omitempty"`
 	// Whether the gateway's policy allows the registration of a device.
-	MayRegister   bool `protobuf:"varint,4,opt,name=may_register,json=mayRegister,proto3" json:"may_register,omitempty"`
+	MayRegister bool `protobuf:"varint,4,opt,name=may_register,json=mayRegister,proto3" json:"may_register,omitempty"`
+	// Whether the device reads its messages elsewhere, over SSE. The node then only opens a session
+	// for it whenever it has none.
+	IsReader      bool `protobuf:"varint,5,opt,name=is_reader,json=isReader,proto3" json:"is_reader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,6 +362,13 @@ func (x *MultiplexRequest_Open) GetDeliveredThroughSeq() uint64 {
 func (x *MultiplexRequest_Open) GetMayRegister() bool {
 	if x != nil {
 		return x.MayRegister
+	}
+	return false
+}
+
+func (x *MultiplexRequest_Open) GetIsReader() bool {
+	if x != nil {
+		return x.IsReader
 	}
 	return false
 }
@@ -671,7 +681,7 @@ var File_kvraft_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xec\x05\n" +
+	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\x89\x06\n" +
 	"\x10MultiplexRequest\x12\x1f\n" +
 	"\vgateway_key\x18\x01 \x01(\fR\n" +
 	"gatewayKey\x12?\n" +
@@ -684,13 +694,14 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\rrefresh_token\x18\x05 \x01(\tH\x00R\frefreshToken\x12U\n" +
 	"\x0ewatch_presence\x18\x06 \x01(\v2,.kvraft.v1.ConnectDeviceRequest.SubscriptionH\x00R\rwatchPresence\x129\n" +
 	"\x05close\x18\a \x01(\v2!.kvraft.v1.MultiplexRequest.CloseH\x00R\x05closeB\t\n" +
-	"\acommand\x1a\xb9\x01\n" +
+	"\acommand\x1a\xd6\x01\n" +
 	"\x04Open\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12\x1d\n" +
 	"\n" +
 	"is_resumed\x18\x02 \x01(\bR\tisResumed\x122\n" +
 	"\x15delivered_through_seq\x18\x03 \x01(\x04R\x13deliveredThroughSeq\x12!\n" +
-	"\fmay_register\x18\x04 \x01(\bR\vmayRegister\x1a$\n" +
+	"\fmay_register\x18\x04 \x01(\bR\vmayRegister\x12\x1b\n" +
+	"\tis_reader\x18\x05 \x01(\bR\bisReader\x1a$\n" +
 	"\x05Close\x12\x1b\n" +
 	"\tis_broken\x18\x01 \x01(\bR\bisBroken\"\xe4\x04\n" +
 	"\x11MultiplexResponse\x12:\n" +

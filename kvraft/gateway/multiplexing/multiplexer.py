@@ -9,10 +9,8 @@ from itertools import takewhile
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.gateway.devices.cell_stream import CellStream
-from kvraft.gateway.devices.connection import Connection, PendingCall
-from kvraft.gateway.devices.outbox import Total
-from kvraft.gateway.metrics import Meters
+from kvraft.gateway.multiplexing.cell_stream import CellStream
+from kvraft.gateway.multiplexing.handle import Handle, PendingCall
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.pool import headers_for
@@ -29,30 +27,28 @@ _KEY_BYTES = 32
 class Multiplexer:
     """All devices of one gateway process."""
 
-    def __init__(self, backend: Backend, streams: OpenStreams, meters: Meters) -> None:
+    def __init__(self, backend: Backend, streams: OpenStreams) -> None:
         self._backend = backend
         self._open_streams = streams
-        self.meters = meters
         self.key = secrets.token_bytes(_KEY_BYTES)
-        self.backlog = Total()
         self.calls: dict[PendingCall, None] = {}
         """Oldest first."""
-        self.detached: dict[Connection, float] = {}
+        self.detached: dict[Handle, float] = {}
         """The connections whose handle is not open, and since when."""
         self._cells: dict[Nodes, CellStream] = {}
-        self._displaced: dict[Connection, None] = {}
+        self._displaced: dict[Handle, None] = {}
         """Those that wait for a newer shard map."""
         self._relocation: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
 
-    def add(self, connection: Connection) -> None:
+    def add(self, connection: Handle) -> None:
         """Takes a connection whose hello has arrived."""
         self.detached[connection] = time.monotonic()
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
         self._cell_of(connection).add(connection)
 
-    def remove(self, connection: Connection, *, is_broken: bool) -> None:
+    def remove(self, connection: Handle, *, is_broken: bool) -> None:
         """Drops a connection that has ended. If this gateway stops, the session stays for the next one."""
         if connection.cell is not None:
             connection.cell.remove(connection, is_broken=is_broken, closes=not self._open_streams.is_stopping)
@@ -62,13 +58,13 @@ class Multiplexer:
             del self.calls[call]
         connection.calls.clear()
 
-    def _cell_of(self, connection: Connection) -> CellStream:
+    def _cell_of(self, connection: Handle) -> CellStream:
         nodes = self._backend.nodes_of_user(connection.user_id, headers_for(connection.token, "devices"))
         if nodes not in self._cells:
             self._cells[nodes] = CellStream(self, nodes)
         return self._cells[nodes]
 
-    def relocate(self, connection: Connection) -> None:
+    def relocate(self, connection: Handle) -> None:
         """Opens a connection's handle again, after a refresh of the shard map."""
         if connection.cell is not None:
             connection.cell.remove(connection, closes=False)
@@ -101,10 +97,13 @@ class Multiplexer:
         for call in list(takewhile(lambda each: now_s - each.began_s >= timeout_s, self.calls)):
             if call in self.calls:
                 reason = Reason.OUTCOME_UNKNOWN if call.may_be_applied else Reason.NO_LEADER
-                call.connection.fail(call, RequestError.of(reason, "the cluster did not respond in time"))
+                call.fail(RequestError.of(reason, "the cluster did not respond in time"))
         for connection, since_s in list(self.detached.items()):
             if now_s - since_s >= (timeout_s if connection.is_new else OUTAGE_S):
-                connection.end(RequestError.of(Reason.NO_LEADER, "the cluster is unavailable"))
+                reason = Reason.SHARD_MOVED if connection.is_misplaced else Reason.NO_LEADER
+                connection.end(
+                    RequestError.of(reason, "the gateway cannot reach the leader of the user's cell")
+                )
         for cell in self._cells.values():
             cell.release_slow(now_s)
         is_used = self.detached or any(cell.connections for cell in self._cells.values())

@@ -21,8 +21,8 @@ from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, ResourceExhausted, Unauthenticated, Unavailable
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.status import error_from_status
-from kvraft.gateway.devices import failures
-from kvraft.gateway.devices.connection import METHOD, Connection, PendingCall
+from kvraft.gateway.multiplexing import failures
+from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
 from kvraft.proxy.admission import Admission
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.problems import as_node
@@ -48,9 +48,9 @@ class Owner(Protocol):
     """The streams of all cells (`multiplexer`)."""
 
     key: bytes
-    detached: dict[Connection, float]
+    detached: dict[Handle, float]
 
-    def relocate(self, connection: Connection) -> None: ...
+    def relocate(self, connection: Handle) -> None: ...
 
     async def reconsider(self, cell: CellStream) -> None: ...
 
@@ -62,11 +62,11 @@ class CellStream:
         self._owner = owner
         self.nodes = nodes
         self.admission = Admission()
-        self.connections: dict[int, Connection] = {}
-        self._waiting = OrderedDict[Connection, None]()
+        self.connections: dict[int, Handle] = {}
+        self._waiting = OrderedDict[Handle, None]()
         """Those whose handle has yet to be opened. Those with calls come first."""
-        self._opening: set[Connection] = set()
-        self._slots: dict[PendingCall | Connection, float] = {}
+        self._opening: set[Handle] = set()
+        self._slots: dict[PendingCall | Handle, float] = {}
         """Who has a slot of `admission`, and since when, oldest first."""
         self._requests = deque[MultiplexRequest]()
         self._request_bytes = 0
@@ -78,7 +78,7 @@ class CellStream:
 
     # --- connections ----------------------------------------------------------------------------
 
-    def add(self, connection: Connection) -> None:
+    def add(self, connection: Handle) -> None:
         """Takes a connection that has no cell. A new one must pass admission control."""
         connection.cell, self.connections[connection.handle] = self, connection
         if self.task is None:
@@ -90,18 +90,18 @@ class CellStream:
         else:
             self._wait(connection)
 
-    def _admit(self, connection: Connection) -> None:
+    def _admit(self, connection: Handle) -> None:
         if connection.cell is self and connection not in self._slots:
             self._slots[connection] = time.monotonic()
             self._wait(connection)
         else:
             self.admission.release(is_completed=False)
 
-    def _refuse(self, connection: Connection, retry_after_s: float) -> None:
+    def _refuse(self, connection: Handle, retry_after_s: float) -> None:
         if connection.cell is self:
             connection.end(failures.overloaded(retry_after_s))
 
-    def _wait(self, connection: Connection) -> None:
+    def _wait(self, connection: Handle) -> None:
         self._waiting[connection] = None
         if connection.calls:
             self._waiting.move_to_end(connection, last=False)
@@ -113,7 +113,7 @@ class CellStream:
             self._opening.add(connection)
             self.command(connection.handle, open=connection.open_command())
 
-    def remove(self, connection: Connection, *, is_broken: bool = False, closes: bool = True) -> None:
+    def remove(self, connection: Handle, *, is_broken: bool = False, closes: bool = True) -> None:
         """Drops a connection. `closes`: whether its session ends now, instead of with the lease."""
         if closes and (connection.is_open or connection in self._opening):
             self.command(connection.handle, close={"is_broken": is_broken})
@@ -126,7 +126,7 @@ class CellStream:
             self.release(call, is_completed=False)
         self._open_waiting()
 
-    def _detach(self, connection: Connection) -> None:
+    def _detach(self, connection: Handle) -> None:
         """Notes that no node has its handle open, and fails the calls that must not be repeated."""
         connection.is_open = False
         self._opening.discard(connection)
@@ -135,7 +135,7 @@ class CellStream:
             call.is_sent = False
             self.release(call, is_completed=False)
             if call.is_in_doubt and not call.is_repeatable:
-                connection.fail(call, RequestError.of(Reason.CONNECTION_LOST))
+                call.fail(RequestError.of(Reason.CONNECTION_LOST))
 
     # --- calls and commands ---------------------------------------------------------------------
 
@@ -159,14 +159,14 @@ class CellStream:
 
     def _reject(self, call: PendingCall, ticket: object, retry_after_s: float) -> None:
         if call.slot is ticket:
-            call.connection.fail(call, failures.overloaded(retry_after_s))
+            call.fail(failures.overloaded(retry_after_s))
 
     def _send(self, call: PendingCall) -> None:
         call.slot, call.is_sent, self._slots[call] = self, True, time.monotonic()
         sent = self.command(call.connection.handle, len(call.request)).call
         sent.id, sent.method, sent.request = call.call_id, call.method.name, call.request
 
-    def release(self, holder: PendingCall | Connection, *, is_completed: bool = True) -> None:
+    def release(self, holder: PendingCall | Handle, *, is_completed: bool = True) -> None:
         """Gives up a slot, or the place in the queue for one."""
         if type(holder) is PendingCall:
             holder.slot = None
@@ -198,45 +198,25 @@ class CellStream:
         if connection is None:
             return
         kind = event.WhichOneof("kind")
-        if kind == "responded_id":
-            if (call := connection.calls.get(event.responded_id)) is not None:
-                connection.on_response(call, event.frame)
-        elif kind == "delivered_through_seq" or kind is None:
-            connection.on_frame(event.frame, event.delivered_through_seq)
-        elif kind == "failed":
-            self._on_failed(connection, event.failed)
-        elif kind == "opened":
+        if kind == "opened":
             self._opening.discard(connection)
             self._owner.detached.pop(connection, None)
             self.release(connection)
+            connection.is_open, connection.is_misplaced = True, False
             connection.on_opened(event.opened)
+            connection.is_new = False
             for call in list(connection.calls.values()):
                 self.submit(call)
             self._open_waiting()
-        elif kind == "refreshed":
-            connection.on_refreshed(event.refreshed)
-        elif kind == "presence_status":
-            connection.on_presence_error(
-                failures.from_node(event.presence_status, "WatchPresence", writes=False)
-            )
-        else:
+        elif kind == "closed_status":
             self._on_closed(connection, event.closed_status)
-
-    def _on_failed(self, connection: Connection, failure: MultiplexResponse.Failure) -> None:
-        if (call := connection.calls.get(failure.id)) is None:
-            return
-        error = failures.from_node(
-            failure.status, call.method.name, writes=call.method.operation.changes_state
-        )
-        call.is_sent = False
-        if failure.is_interrupted:
-            call.is_in_doubt |= error.applied != "no"
         else:
-            connection.fail(call, error)
+            connection.on_event(kind, event)
 
-    def _on_closed(self, connection: Connection, status: bytes) -> None:
+    def _on_closed(self, connection: Handle, status: bytes) -> None:
         error = failures.from_node(status, METHOD, writes=False)
         self._detach(connection)
+        connection.is_misplaced = error.reason == Reason.SHARD_MOVED.name
         if error.reason == Reason.NOT_LEADER.name:
             self._is_serving = False  # the node ends the stream when its writes have finished
         if error.reason in _RESUMED:

@@ -9,8 +9,7 @@ from typing import NamedTuple
 from google.protobuf import message_factory
 from google.protobuf.message import Message
 
-from kvraft.api.operations import Operation, operations
-from kvraft.gateway.unary import unary_methods
+from kvraft.api.operations import Operation, contract, operations
 from kvraft.proxy.parsing import invalid
 
 _LONG_POLLS = ("PullMessages", "LeasePushEntries")
@@ -27,13 +26,15 @@ class Method(NamedTuple):
 
 @cache
 def _methods() -> Mapping[str, Method]:
-    return {
-        method.name: Method(
-            method.name, operations()[request], request, message_factory.GetMessageClass(method.output_type)
-        )
-        for method, request in ((each.method, each.request) for each in unary_methods().values())
-        if method.name not in _LONG_POLLS
-    }
+    found = {}
+    for service in (service for file in contract() for service in file.services_by_name.values()):
+        for method in service.methods:
+            if not (method.client_streaming or method.server_streaming or method.name in _LONG_POLLS):
+                request, response = map(
+                    message_factory.GetMessageClass, (method.input_type, method.output_type)
+                )
+                found[method.name] = Method(method.name, operations()[request], request, response)
+    return found
 
 
 def method_named(name: str) -> Method:

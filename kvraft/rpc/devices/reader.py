@@ -1,0 +1,63 @@
+"""A device that reads its messages over SSE. Its handle only keeps it online."""
+
+from __future__ import annotations
+
+import asyncio
+
+from kvraft.api.addresses import READER_ADDRESS
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.rpc.devices import sessions
+from kvraft.rpc.devices.device import Device
+from kvraft.rpc.devices.output import Event
+from kvraft.v1.gateway_pb2 import MultiplexRequest
+
+
+class Reader(Device):
+    """Opens a session whenever its device has none."""
+
+    __slots__ = ()
+
+    async def _start(self, request: MultiplexRequest.Open) -> None:
+        found = await self._find_session(is_fresh=True)
+        is_readers = found is not None and found.gateway_address == READER_ADDRESS
+        # Replacing an earlier stream's session avoids a gap when a reader reconnects with a new token.
+        if found is None or (is_readers and not request.is_resumed):
+            await self._connect(take_over=is_readers)
+        elif is_readers and found.lease_id == self.carrier.lease_id:
+            self.epoch = found.epoch
+        if self._ending is None:
+            self.is_open = True
+            self.carrier.output.event(Event(handle=self.handle, opened={}))
+            self.run_while_open("session", self._keep_session())
+
+    async def _connect(self, *, take_over: bool) -> None:
+        self.call.verify()
+        try:
+            session = await sessions.connect(
+                self.carrier.host.node,
+                user_id=self.user_id,
+                device_id=self.device_id,
+                label="",
+                info=b"",
+                lease_id=self.carrier.lease_id,
+                gateway_address=READER_ADDRESS,
+                may_register=False,
+                take_over=take_over,
+            )
+            self.epoch = session.epoch
+        except RequestError as error:
+            if error.reason is not Reason.SESSION_OPEN:
+                raise
+
+    async def _keep_session(self) -> None:
+        has_changed, presence = asyncio.Event(), self.carrier.host.node.watches.presence
+        try:
+            with presence.subscribe(self.user_id, [self.user_id], has_changed.set):
+                while True:
+                    has_changed.clear()
+                    if await self._find_session(is_fresh=False) is None:
+                        await self._connect(take_over=False)
+                    await has_changed.wait()
+        except Exception as error:  # noqa: BLE001 - closes this handle only
+            self.end(self.error_of(error))
