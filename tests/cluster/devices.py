@@ -171,7 +171,7 @@ class Device:
         responses = [each.pop("response", None) for each in members.get("results", ())]
         frame = json_format.ParseDict(members, ConnectDeviceResponse())
         for result, response in zip(frame.results, responses, strict=True):
-            if response is not None:
+            if response is not None and result.id in self._responses:
                 result.response = json_format.ParseDict(
                     response, self._responses[result.id]()
                 ).SerializeToString()

@@ -1,4 +1,4 @@
-"""A device that receives over SSE or a WebSocket, the way a browser does. Nothing here retries."""
+"""A device that receives over SSE, a WebSocket or the device protocol. Nothing here retries."""
 
 from __future__ import annotations
 
@@ -8,13 +8,15 @@ import time
 from contextlib import ExitStack, closing, suppress
 from typing import Any
 
+from google.protobuf.json_format import MessageToDict
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 
 from kvraft.v1 import message_pb2
+from tests.cluster.devices import Device
 from tests.cluster.fronts import EVENTS, Front, bearer
 from tests.cluster.harness import PATIENCE_S
-from tests.cluster.routes import LOST, OK, Connection, Outcome, of_problem
+from tests.cluster.routes import LOST, OK, Connection, Outcome, of_device, of_problem
 
 
 class EventInbox:
@@ -110,4 +112,44 @@ class SocketInbox:
             self._events += message.get("events", ())
 
 
-INBOXES = {"SSE": EventInbox, "WebSocket": SocketInbox}
+class DeviceInbox:
+    """A connection of the device protocol. Its queue shows whether an acknowledgement was applied."""
+
+    def __init__(self, gateway: Front, token: str, user: str) -> None:
+        self._gateway, self._token, self._user = gateway, token, user
+        self._stack = ExitStack()
+
+    def close(self) -> None:
+        self._stack.close()
+
+    def open(self, cursor: int, _epoch: int) -> Outcome:
+        hello = {"user_id": self._user, "device_id": "phone", "processed_through_seq": cursor}
+        device = Device(
+            self._gateway.address, self._token, device_revision=_REVISIONS.get(self._user, 0), **hello
+        )
+        self._device = self._stack.enter_context(device)
+        device.wait(lambda: device.state.HasField("ready") or device.close_error is not None)
+        if not device.state.HasField("ready"):
+            return of_device(device.close_error)
+        _REVISIONS[self._user] = device.state.ready.device_revision
+        return Outcome(*OK)
+
+    def receive(self) -> Outcome:
+        outcome = of_device(self._device.next_delivery())
+        return Outcome(*OK, MessageToDict(outcome.result)) if outcome.verdict == OK else outcome
+
+    def acknowledge(self, seq: int) -> Outcome:
+        self._device.frame(acknowledge_through_seq=seq)
+        request = message_pb2.GetQueueRequest(user_id=self._user, device_id="phone")
+        deadline = time.monotonic() + PATIENCE_S
+        while (outcome := of_device(self._device.result(self._device.start(request)))).verdict == OK:
+            if outcome.result.queue.ack_floor >= seq:
+                return outcome
+            assert time.monotonic() < deadline, "the acknowledgement was not applied"
+            time.sleep(0.01)
+        return outcome._replace(applied="unknown")
+
+
+_REVISIONS: dict[str, int] = {}
+"""By user: what a device stores for its next hello."""
+INBOXES = {"SSE": EventInbox, "WebSocket": SocketInbox, "device inbox": DeviceInbox}

@@ -143,7 +143,7 @@ class RequestRow(Row):
         return f"{self.user}-group-{self._step:04}"
 
     def _call(self, group_id: str, owner_id: str, key: str) -> Outcome:
-        self._link = self._link or Connection(self.route, self.gateway, self._token)
+        self._link = self._link or Connection(self.route, self.gateway, self._token, self.user)
         return self._link.call(
             group_pb2.CreateGroupRequest(group={"group_id": group_id}, owner_id=owner_id), key
         )

@@ -16,15 +16,18 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2
 from grpc_status import rpc_status
+from websockets.exceptions import WebSocketException
 
 from kvraft.api.operations import carried
 from kvraft.gateway.routes import routes
 from kvraft.gateway.unary import unary_methods
 from kvraft.v1 import pipeline_pb2, pipeline_pb2_grpc, user_data_pb2
+from kvraft.v1.device_pb2 import DeviceError
+from tests.cluster.devices import TRANSPORTS, Device
 from tests.cluster.fronts import Front, bearer
 from tests.cluster.harness import PATIENCE_S
 
-REQUEST_ROUTES = ("unary", "Pipeline", "BatchCall", "REST", "Connect")
+REQUEST_ROUTES = ("unary", "Pipeline", "BatchCall", "REST", "Connect", "device")
 _RPCS = {rpc.request: (path, rpc.method) for path, rpc in unary_methods().items()}
 _COMMANDS = {kind: name for name, kind in carried(pipeline_pb2.WriteCommand).items()}
 _USER_COMMANDS = {kind: name for name, kind in carried(user_data_pb2.UserDataCommand).items()}
@@ -49,6 +52,11 @@ def of_problem(problem: Any) -> Outcome:
     return Outcome(problem["reason"], problem["applied"], problem["detail"])
 
 
+def of_device(result: Any) -> Outcome:
+    is_error = isinstance(result, DeviceError)
+    return Outcome(result.reason, result.applied, result.message) if is_error else Outcome(*OK, result)
+
+
 def of_status(status: status_pb2.Status | None) -> Outcome:
     return LOST if status is None else _of_info(status.details[0].value, status.message)
 
@@ -65,13 +73,15 @@ def _response_to(request: Message) -> Any:
 class Connection:
     """One caller on one route. A Pipeline stream stays open between calls, until it fails."""
 
-    def __init__(self, route: str, gateway: Front, token: str) -> None:
+    def __init__(self, route: str, gateway: Front, token: str, user: str = "") -> None:
+        self._user, self._device = user, None
         self._send = {
             "unary": self._unary,
             "Pipeline": self._pipeline,
             "BatchCall": self._batch_call,
             "REST": self._rest,
             "Connect": self._connect,
+            "device": self._device_call,
         }[route]
         self._gateway, self._token = gateway, token
         self._channel = grpc.insecure_channel(gateway.address, [("grpc.use_local_subchannel_pool", 1)])
@@ -80,6 +90,8 @@ class Connection:
         self._stream: Any = None
 
     def close(self) -> None:
+        if self._device is not None:
+            self._device.close()
         self._batches.put(None)
         self._channel.close()
 
@@ -91,7 +103,7 @@ class Connection:
             self._batches.put(None)
             self._batches, self._stream = SimpleQueue(), None
             return of_status(rpc_status.from_call(error))
-        except (OSError, http.client.HTTPException):
+        except (OSError, http.client.HTTPException, WebSocketException):
             return LOST
 
     def _headers(self, key: str = "") -> dict[str, str]:
@@ -131,6 +143,21 @@ class Connection:
         if answer.HasField("status"):
             return of_status(status_pb2.Status.FromString(answer.status))
         return Outcome(*OK, _response_to(request).FromString(answer.response))
+
+    def _device_call(self, request: Any, key: str) -> Outcome:
+        """Connects again once the connection has ended. Each user has one of the three transports."""
+        if self._device is None:
+            transport = TRANSPORTS[sum(self._user.encode()) % len(TRANSPORTS)]
+            hello = {"user_id": self._user, "device_id": "phone"}
+            self._device = Device(self._gateway.address, self._token, transport, **hello)
+        request = copy.deepcopy(request)
+        if key:
+            request.request_id.idempotency_key = key.encode()
+        result = self._device.result(self._device.start(request))
+        if self._device.close_error is not None:
+            self._device.close()
+            self._device = None
+        return of_device(result)
 
     def _rest(self, request: Message, key: str) -> Outcome:
         route = next(each for each in routes() if each.method is _RPCS[type(request)][1])

@@ -1,0 +1,206 @@
+"""Connected devices while leaders and gateways fail."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import signal
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvraft.client import SyncClient
+from kvraft.v1 import group_pb2, message_pb2
+from kvraft.v1.device_pb2 import DeviceError
+from tests.cluster.cell_chat import running
+from tests.cluster.cells import Cells
+from tests.cluster.devices import Device, text
+from tests.cluster.fronts import Front, secured_front
+from tests.cluster.harness import PATIENCE_S, Cluster, until
+
+pytestmark = pytest.mark.slow
+
+
+class Site:
+    """A secured cluster of three nodes, and a gateway."""
+
+    def __init__(self, runner: asyncio.Runner, stack: ExitStack, directory: Path) -> None:
+        self.run, self._stack = runner.run, stack
+        self.cluster = self.run(Cluster(directory, auth=True).__aenter__())
+        stack.callback(lambda: self.run(self.cluster.__aexit__(None, None, None)))
+        tls = self.cluster.auth.admin_tls
+        self.admin = stack.enter_context(SyncClient(self.cluster.endpoints, tls=tls, timeout_s=PATIENCE_S))
+        self.gateway = stack.enter_context(secured_front(self.cluster))
+        self._numbers = itertools.count()
+        until(lambda: not any(each.learner for each in self.admin.cluster.status().members), "all nodes vote")
+
+    def phone(self, user_id: str = "", gateway: Front | None = None, **hello: Any) -> Device:
+        token = self.cluster.user_token(user_id or f"user{next(self._numbers)}", device_id="phone")
+        device = self._stack.enter_context(Device((gateway or self.gateway).address, token, **hello))
+        device.ready()
+        return device
+
+    def sessions(self, device: Device) -> list[Any]:
+        return list(self.admin.sessions.list(user_id=device.ready().user_id).sessions)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with asyncio.Runner() as runner, ExitStack() as stack:
+        yield Site(runner, stack, tmp_path_factory.mktemp("cluster"))
+
+
+@contextmanager
+def chatting(sender: Device, recipient: Device) -> Iterator[None]:
+    """Sends throughout, four messages at a time. All must succeed, and arrive once and in order."""
+    stop, names = threading.Event(), (str(number) for number in itertools.count())
+
+    def chat() -> None:
+        is_last = False
+        while not is_last:
+            is_last, batch = stop.is_set(), list(itertools.islice(names, 4))
+            for call_id in [sender.start(text(recipient.ready().user_id, name)) for name in batch]:
+                assert isinstance(result := sender.result(call_id), message_pb2.SendMessageResponse), result
+            assert [recipient.receive().message.message_id for _ in batch] == batch
+
+    with ThreadPoolExecutor(1) as pool:
+        done = pool.submit(chat)
+        try:
+            yield
+        finally:
+            stop.set()
+        done.result()
+
+
+@pytest.mark.parametrize(
+    "fault", ["kill", "stop", "transfer", pytest.param("hang", marks=pytest.mark.nightly)]
+)
+def test_a_connection_survives_a_failover(site: Site, fault: str) -> None:
+    cluster, (ann, bob, idle) = site.cluster, (site.phone() for _ in range(3))
+    idle_id = idle.ready().user_id
+    ann.call(text(idle_id, "before"))
+    idle.receive(acknowledge=False)
+    ann.frame(watch_presence={"user_ids": [idle_id]})
+    epochs = [site.sessions(each)[0].epoch for each in (ann, bob, idle)]
+    leader, followers = site.run(cluster.leader()), site.run(cluster.followers())
+    with chatting(ann, bob):
+        bob.wait(lambda: bob.state.deliveries)
+        if fault == "transfer":
+            site.admin.cluster.transfer_leadership(followers[0])
+        else:
+            cluster.signal(
+                leader, {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "hang": signal.SIGSTOP}[fault]
+            )
+        site.run(cluster.leader(among=followers))
+    if fault == "hang":
+        cluster.signal(leader, signal.SIGCONT)
+    elif fault != "transfer":
+        site.run(cluster.ended(leader))
+        cluster.start(leader)
+    ann.call(text(idle_id, "after"))
+    assert idle.receive().message.message_id == "after"
+    until(lambda: not site.admin.messages.queue(idle_id, "phone").queue.live, "both are acknowledged")
+    assert [site.sessions(each)[0].epoch for each in (ann, bob, idle)] == epochs
+    assert all(each.online for each in ann.state.presences)
+    idle.close()
+    ann.wait(lambda: ann.is_online(idle_id) is False)
+    site.run(cluster.assert_equal_states())
+
+
+def test_a_write_without_a_key_is_not_repeated(site: Site) -> None:
+    """A second CreateGroup would fail with GROUP_EXISTS, and claim that nothing was applied."""
+    cluster, ann = site.cluster, site.phone()
+    leader, followers = site.run(cluster.leader()), site.run(cluster.followers())
+    entries = site.run(cluster.status(leader)).last_log_index
+    for follower in followers:
+        cluster.signal(follower, signal.SIGSTOP)
+    call_id = ann.start(
+        group_pb2.CreateGroupRequest(group={"group_id": "once"}, owner_id=ann.ready().user_id)
+    )
+    until(lambda: site.run(cluster.status(leader)).last_log_index > entries, "the write is proposed")
+    site.run(cluster.kill(leader))
+    for follower in followers:
+        cluster.signal(follower, signal.SIGCONT)
+    result = ann.result(call_id)
+    cluster.start(leader)
+    assert isinstance(result, DeviceError)
+    assert result.applied == "unknown"
+    ann.call(text(ann.ready().user_id, "still connected"))
+    site.run(cluster.assert_equal_states())
+
+
+def test_devices_and_readers_share_one_lease(site: Site) -> None:
+    devices = [site.phone() for _ in range(3)]
+    site.admin.sessions.register_device("reader", "phone")
+    with site.gateway.events("/v1/users/reader/devices/phone/messages?online=true"):
+        (reader,) = site.admin.sessions.list(user_id="reader").sessions
+        assert {site.sessions(each)[0].lease_id for each in devices} == {reader.lease_id}
+
+
+def test_a_device_continues_at_another_gateway(site: Site) -> None:
+    ann = site.phone()
+    with secured_front(site.cluster) as other:
+        bob = site.phone(gateway=other)
+        bob_id = bob.ready().user_id
+        ann.frame(watch_presence={"user_ids": [bob_id]})
+        ann.call(text(bob_id, "first"))
+        seq = bob.receive(acknowledge=False).seq
+    assert (bob.closed().reason, bob.closed().retry_after_ms > 0) == ("SHUTTING_DOWN", True)
+    ann.call(text(bob_id, "second"))
+    bob = site.phone(bob_id, processed_through_seq=seq, device_revision=bob.ready().device_revision)
+    assert bob.receive().message.message_id == "second"
+    assert all(each.online for each in ann.state.presences)
+
+
+@pytest.mark.nightly
+def test_the_sessions_of_a_killed_gateway_expire_and_idle_ones_do_not(site: Site) -> None:
+    idle = site.phone()
+    with secured_front(site.cluster) as other:
+        lost = site.phone(gateway=other)
+        other.process.kill()
+    until(lambda: not site.sessions(lost), "its session expires")
+    assert site.sessions(idle)
+    assert idle.close_error is None
+
+
+@pytest.mark.nightly
+def test_a_device_that_leaves_during_an_outage_goes_offline(site: Site) -> None:
+    cluster, stays, leaves = site.cluster, site.phone(), site.phone()
+    site.run(cluster.kill(*cluster.node_ids))
+    leaves.close()
+    for node_id in cluster.node_ids:
+        cluster.start(node_id)
+    until(lambda: not site.sessions(leaves), "its session is closed")
+    stays.call(text(stays.ready().user_id, "note"))
+    assert site.sessions(stays)
+
+
+@pytest.mark.parametrize("is_hanging", [False, pytest.param(True, marks=pytest.mark.nightly)])
+def test_users_log_in_and_chat_while_cell_0_is_down(tmp_path: Path, is_hanging: bool) -> None:
+    with running(Cells(tmp_path, auth=True)) as site, ExitStack() as stack:
+        site.run(site.cells.move_shards(0, 1, 64))
+        ann, bob, eve, lost = site.new_id(1), site.new_id(1), site.new_id(1), site.new_id(0)
+
+        def phone(user_id: str) -> Device:
+            token = site.cells[0].user_token(user_id, device_id="phone")
+            return stack.enter_context(Device(site.gateway.address, token))
+
+        anns = phone(ann)
+        anns.ready()
+        site.cells[0].signal(1, signal.SIGSTOP if is_hanging else signal.SIGKILL)
+        stack.callback(site.cells[0].processes[1].kill)
+        losts, began_s = phone(lost), time.monotonic()
+        for user_id in (bob, eve):
+            other = phone(user_id)
+            other.call(text(ann, "question"))
+            assert anns.receive().message.sender_id == user_id
+            anns.call(text(user_id, "answer"))
+            assert other.receive().message.payload == b"answer"
+            time.sleep(max(0, began_s + 20 * is_hanging - time.monotonic()))  # outlasts a lease
+        assert not losts.state.HasField("ready")
