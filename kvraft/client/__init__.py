@@ -148,8 +148,17 @@ _NAMES = {
         "HistoryPage",
         "MarkReadResult",
         "ReadMarker",
+        "UnreadTotal",
     ),
-    "messaging.message": ("ContentType", "Delivery", "Media", "Message", "OutgoingMessage", "Receipt"),
+    "messaging.message": (
+        "ContentType",
+        "Delivery",
+        "Media",
+        "Message",
+        "OutgoingMessage",
+        "Receipt",
+        "Unread",
+    ),
     "messaging.push": (
         "AcknowledgePushResult",
         "DeletePushTokenResult",

@@ -103,12 +103,14 @@ from kvraft.client.messaging.history import HistoryEntry
 from kvraft.client.messaging.history import HistoryPage
 from kvraft.client.messaging.history import MarkReadResult
 from kvraft.client.messaging.history import ReadMarker
+from kvraft.client.messaging.history import UnreadTotal
 from kvraft.client.messaging.message import ContentType
 from kvraft.client.messaging.message import Delivery
 from kvraft.client.messaging.message import Media
 from kvraft.client.messaging.message import Message
 from kvraft.client.messaging.message import OutgoingMessage
 from kvraft.client.messaging.message import Receipt
+from kvraft.client.messaging.message import Unread
 from kvraft.client.messaging.push import AcknowledgePushResult
 from kvraft.client.messaging.push import DeletePushTokenResult
 from kvraft.client.messaging.push import LeasePushResult
@@ -466,6 +468,8 @@ __all__ = [
     "Unavailable",
     "UnblockResult",
     "UnknownEvent",
+    "Unread",
+    "UnreadTotal",
     "UpdateContactResult",
     "UpdateContactsResult",
     "UpdateMemberResult",

@@ -49,6 +49,7 @@ http:
     # History and settings. A conversation is named by `peerId` or `groupId`.
     - {selector: kvraft.v1.HistoryService.ListConversations, get: "/v1/users/{user_id}/conversations"}
     - {selector: kvraft.v1.HistoryService.GetConversation, get: "/v1/users/{user_id}/conversation"}
+    - {selector: kvraft.v1.HistoryService.GetUnreadTotal, get: "/v1/users/{user_id}/unread"}
     - {selector: kvraft.v1.HistoryService.ListHistory, get: "/v1/users/{user_id}/history"}
     - {selector: kvraft.v1.HistoryService.MarkRead, post: "/v1/users/{user_id}/history:markRead", body: "*"}
     - {selector: kvraft.v1.SettingsService.GetUserSettings, get: "/v1/users/{user_id}/settings"}

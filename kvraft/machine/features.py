@@ -44,3 +44,5 @@ CROSS_CELL_MEDIA = 3
 """A share excludes blockers in other cells, and a file briefly outlives its last share."""
 GATEWAY_LEASES = 3
 """Each cell holds leases for gateways, and the sessions of any lease end in small steps."""
+UNREAD_COUNTS = 3
+"""Direct conversations store their unread counts and each user's sum, and groups `Thread.messages_from`."""

@@ -31,6 +31,7 @@ from kvraft.v1.message_pb2 import Nack as Nack
 from kvraft.v1.message_pb2 import ReceiveMessagesResponse as ReceiveMessagesResponse
 from kvraft.v1.message_pb2 import ReceiveEvent as ReceiveEvent
 from kvraft.v1.message_pb2 import Delivery as Delivery
+from kvraft.v1.message_pb2 import Unread as Unread
 from kvraft.v1.message_pb2 import PullMessagesRequest as PullMessagesRequest
 from kvraft.v1.message_pb2 import PullMessagesResponse as PullMessagesResponse
 from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest as AcknowledgeMessagesRequest
@@ -181,30 +182,58 @@ class ListConversationsResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversations: _Optional[_Iterable[_Union[Conversation, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class GetConversationRequest(_message.Message):
-    __slots__ = ("user_id", "peer_id", "group_id", "consistency", "min_revision")
+    __slots__ = ("user_id", "peer_id", "group_id", "consistency", "min_revision", "page_size", "page_token", "omit_read_markers")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     PEER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    OMIT_READ_MARKERS_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     peer_id: str
     group_id: str
     consistency: _common_pb2.Consistency
     min_revision: int
-    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+    page_size: int
+    page_token: str
+    omit_read_markers: bool
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., omit_read_markers: _Optional[bool] = ...) -> None: ...
 
 class GetConversationResponse(_message.Message):
-    __slots__ = ("header", "conversation", "read_markers", "read_markers_incomplete")
+    __slots__ = ("header", "conversation", "read_markers", "read_markers_incomplete", "next_page_token")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CONVERSATION_FIELD_NUMBER: _ClassVar[int]
     READ_MARKERS_FIELD_NUMBER: _ClassVar[int]
     READ_MARKERS_INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     conversation: Conversation
     read_markers: _containers.RepeatedCompositeFieldContainer[ReadMarker]
     read_markers_incomplete: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversation: _Optional[_Union[Conversation, _Mapping]] = ..., read_markers: _Optional[_Iterable[_Union[ReadMarker, _Mapping]]] = ..., read_markers_incomplete: _Optional[bool] = ...) -> None: ...
+    next_page_token: str
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversation: _Optional[_Union[Conversation, _Mapping]] = ..., read_markers: _Optional[_Iterable[_Union[ReadMarker, _Mapping]]] = ..., read_markers_incomplete: _Optional[bool] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class GetUnreadTotalRequest(_message.Message):
+    __slots__ = ("user_id", "consistency", "min_revision")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    consistency: _common_pb2.Consistency
+    min_revision: int
+    def __init__(self, user_id: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+
+class GetUnreadTotalResponse(_message.Message):
+    __slots__ = ("header", "unread_count", "approximate")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    APPROXIMATE_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    unread_count: int
+    approximate: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., unread_count: _Optional[int] = ..., approximate: _Optional[bool] = ...) -> None: ...
 
 class ListHistoryRequest(_message.Message):
     __slots__ = ("user_id", "peer_id", "group_id", "direction", "from_revision", "page_size", "page_token", "consistency", "min_revision")

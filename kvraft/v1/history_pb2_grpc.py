@@ -47,6 +47,11 @@ class HistoryServiceStub:
                 request_serializer=kvraft_dot_v1_dot_history__pb2.GetConversationRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_history__pb2.GetConversationResponse.FromString,
                 _registered_method=True)
+        self.GetUnreadTotal = channel.unary_unary(
+                '/kvraft.v1.HistoryService/GetUnreadTotal',
+                request_serializer=kvraft_dot_v1_dot_history__pb2.GetUnreadTotalRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_history__pb2.GetUnreadTotalResponse.FromString,
+                _registered_method=True)
         self.ListHistory = channel.unary_unary(
                 '/kvraft.v1.HistoryService/ListHistory',
                 request_serializer=kvraft_dot_v1_dot_history__pb2.ListHistoryRequest.SerializeToString,
@@ -75,6 +80,14 @@ class HistoryServiceServicer:
     def GetConversation(self, request, context):
         """Returns one conversation with the read markers of its other participants. If the user has no
         history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetUnreadTotal(self, request, context):
+        """Returns the number of unread messages in all of a user's conversations. The cost does not depend
+        on the number of direct conversations; each group adds a little.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -109,6 +122,11 @@ def add_HistoryServiceServicer_to_server(servicer, server):
                     servicer.GetConversation,
                     request_deserializer=kvraft_dot_v1_dot_history__pb2.GetConversationRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_history__pb2.GetConversationResponse.SerializeToString,
+            ),
+            'GetUnreadTotal': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetUnreadTotal,
+                    request_deserializer=kvraft_dot_v1_dot_history__pb2.GetUnreadTotalRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_history__pb2.GetUnreadTotalResponse.SerializeToString,
             ),
             'ListHistory': grpc.unary_unary_rpc_method_handler(
                     servicer.ListHistory,
@@ -177,6 +195,33 @@ class HistoryService:
             '/kvraft.v1.HistoryService/GetConversation',
             kvraft_dot_v1_dot_history__pb2.GetConversationRequest.SerializeToString,
             kvraft_dot_v1_dot_history__pb2.GetConversationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetUnreadTotal(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.HistoryService/GetUnreadTotal',
+            kvraft_dot_v1_dot_history__pb2.GetUnreadTotalRequest.SerializeToString,
+            kvraft_dot_v1_dot_history__pb2.GetUnreadTotalResponse.FromString,
             options,
             channel_credentials,
             insecure,

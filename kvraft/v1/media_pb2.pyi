@@ -30,6 +30,7 @@ from kvraft.v1.message_pb2 import Nack as Nack
 from kvraft.v1.message_pb2 import ReceiveMessagesResponse as ReceiveMessagesResponse
 from kvraft.v1.message_pb2 import ReceiveEvent as ReceiveEvent
 from kvraft.v1.message_pb2 import Delivery as Delivery
+from kvraft.v1.message_pb2 import Unread as Unread
 from kvraft.v1.message_pb2 import PullMessagesRequest as PullMessagesRequest
 from kvraft.v1.message_pb2 import PullMessagesResponse as PullMessagesResponse
 from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest as AcknowledgeMessagesRequest

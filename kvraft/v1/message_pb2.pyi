@@ -478,7 +478,7 @@ class ReceiveEvent(_message.Message):
     def __init__(self, attachment_id: _Optional[int] = ..., attached: _Optional[_Union[ReceiveEvent.Attached, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., ack_confirmed: _Optional[_Union[ReceiveEvent.AckConfirmed, _Mapping]] = ..., queue_empty: _Optional[_Union[ReceiveEvent.QueueEmpty, _Mapping]] = ..., closed: _Optional[_Union[ReceiveEvent.Closed, _Mapping]] = ..., command_refused: _Optional[_Union[ReceiveEvent.CommandRefused, _Mapping]] = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("seq", "message", "accept_time", "revision", "attempt", "redelivered", "expire_time")
+    __slots__ = ("seq", "message", "accept_time", "revision", "attempt", "redelivered", "expire_time", "unread")
     SEQ_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     ACCEPT_TIME_FIELD_NUMBER: _ClassVar[int]
@@ -486,6 +486,7 @@ class Delivery(_message.Message):
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     REDELIVERED_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
+    UNREAD_FIELD_NUMBER: _ClassVar[int]
     seq: int
     message: Message
     accept_time: _timestamp_pb2.Timestamp
@@ -493,7 +494,16 @@ class Delivery(_message.Message):
     attempt: int
     redelivered: bool
     expire_time: _timestamp_pb2.Timestamp
-    def __init__(self, seq: _Optional[int] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., revision: _Optional[int] = ..., attempt: _Optional[int] = ..., redelivered: _Optional[bool] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    unread: Unread
+    def __init__(self, seq: _Optional[int] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., revision: _Optional[int] = ..., attempt: _Optional[int] = ..., redelivered: _Optional[bool] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., unread: _Optional[_Union[Unread, _Mapping]] = ...) -> None: ...
+
+class Unread(_message.Message):
+    __slots__ = ("count", "read_revision")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    READ_REVISION_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    read_revision: int
+    def __init__(self, count: _Optional[int] = ..., read_revision: _Optional[int] = ...) -> None: ...
 
 class PullMessagesRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "max_messages", "wait", "after_seq")

@@ -164,7 +164,8 @@ class Connection:
         fields = json_format.MessageToDict(request, preserving_proto_field_name=True)
         path = re.sub(r"\{(\w+)\}", lambda match: quote(fields.pop(match[1]), safe=""), route.template)
         body = fields.get(route.body, fields)  # the field that the route names, or all of them
-        path, body = (path, body) if route.body else (f"{path}?{urlencode(fields)}", None)
+        query = urlencode({name: "true" if value is True else value for name, value in fields.items()})
+        path, body = (path, body) if route.body else (f"{path}?{query}", None)
         answer = self._gateway.ask(route.verb, path, body, self._headers(key))
         if answer.status != 200:
             return of_problem(answer.json)

@@ -79,6 +79,8 @@ def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway:
         history_pb2.ListHistoryRequest(**chat),
         history_pb2.ListConversationsRequest(user_id=bob.id),
         history_pb2.GetConversationRequest(**chat),
+        history_pb2.GetConversationRequest(**chat, page_size=1, omit_read_markers=True),
+        history_pb2.GetUnreadTotalRequest(user_id=bob.id),
         history_pb2.MarkReadRequest(**chat, through_revision=entry.revision),
         settings_pb2.UpdateUserSettingsRequest(user_id=bob.id, settings=hidden),
         settings_pb2.GetUserSettingsRequest(user_id=bob.id),

@@ -20,6 +20,7 @@ from kvraft.v1 import history_pb2
 _SERVICE = "/kvraft.v1.HistoryService/"
 _CONVERSATIONS = Method(_SERVICE + "ListConversations", history_pb2.ListConversationsResponse.FromString)
 _CONVERSATION = Method(_SERVICE + "GetConversation", history_pb2.GetConversationResponse.FromString)
+_UNREAD_TOTAL = Method(_SERVICE + "GetUnreadTotal", history_pb2.GetUnreadTotalResponse.FromString)
 _HISTORY = Method(_SERVICE + "ListHistory", history_pb2.ListHistoryResponse.FromString)
 
 
@@ -90,6 +91,17 @@ class ConversationResult:
     """Read markers of the other participants, ordered by user ID."""
     read_markers_incomplete: bool = False
     """Whether the markers of some group members are omitted because their cells are unavailable."""
+    next_page_token: str = ""
+    """Token of the next page of read markers; empty on the last one."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadTotal:
+    header: Header
+    unread_count: int
+    """Number of unread messages in all conversations."""
+    approximate: bool
+    """Whether the count may be too high, because the cell of a group is unavailable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,16 +176,28 @@ class History:
         return whole_list(read, lambda page: page.conversations)
 
     async def conversation(
-        self, user_id: str, *, peer: str = "", group: str = "", consistency: Consistency = LINEARIZABLE
+        self,
+        user_id: str,
+        *,
+        peer: str = "",
+        group: str = "",
+        page_size: int = 0,
+        page_token: str = "",
+        omit_read_markers: bool = False,
+        consistency: Consistency = LINEARIZABLE,
     ) -> ConversationResult:
-        """Returns one conversation with the read markers of its other participants. Raises NotFound
-        (CONVERSATION_NOT_FOUND) if the user has no history there."""
+        """Returns one conversation with the read markers of its other participants. They are paginated like
+        `conversations` if `page_size` is set. Raises NotFound (CONVERSATION_NOT_FOUND) if the user has
+        no history there."""
         _check_conversation(peer, group)
         level, min_revision = consistency_fields(consistency)
         request = history_pb2.GetConversationRequest(
             user_id=user_id,
             peer_id=peer or None,
             group_id=group or None,
+            page_size=page_size,
+            page_token=page_token,
+            omit_read_markers=omit_read_markers,
             consistency=level,
             min_revision=min_revision,
         )
@@ -184,7 +208,17 @@ class History:
             Conversation.of(response.conversation),
             markers,
             response.read_markers_incomplete,
+            response.next_page_token,
         )
+
+    async def unread_total(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UnreadTotal:
+        """Returns the number of unread messages in all of a user's conversations. Needs feature level 3."""
+        level, min_revision = consistency_fields(consistency)
+        request = history_pb2.GetUnreadTotalRequest(
+            user_id=user_id, consistency=level, min_revision=min_revision
+        )
+        response = await self._failover.call(_UNREAD_TOTAL, request)
+        return UnreadTotal(Header.of(response.header), response.unread_count, response.approximate)
 
     async def messages(
         self,

@@ -167,6 +167,16 @@ class Receipt:
 
 
 @dataclass(frozen=True, slots=True)
+class Unread:
+    """The unread messages of a user in one conversation."""
+
+    count: int
+    """Number of unread messages, including those that are later in the queue."""
+    read_revision: int
+    """The user's read marker. Ignore `count` if you know a later one."""
+
+
+@dataclass(frozen=True, slots=True)
 class Delivery:
     """A message in the queue of a device."""
 
@@ -181,6 +191,9 @@ class Delivery:
     """Number of recorded delivery failures + 1."""
     redelivered: bool
     """Whether the leader knows of an earlier delivery of this message."""
+    unread: Unread | None = None
+    """The state of the conversation when the delivery was sent. None without history, or if the node could
+    not count cheaply; call `history.conversation` then."""
 
     @classmethod
     def of(cls, message: message_pb2.Delivery) -> Delivery:
@@ -191,6 +204,9 @@ class Delivery:
             message.revision,
             message.attempt,
             message.redelivered,
+            Unread(message.unread.count, message.unread.read_revision)
+            if message.HasField("unread")
+            else None,
         )
 
 

@@ -15,6 +15,7 @@ class SyncHistory(Blocking[History]):
     conversations = blocking(History.conversations)
     all_conversations = blocking_stream(History.all_conversations)
     conversation = blocking(History.conversation)
+    unread_total = blocking(History.unread_total)
     messages = blocking(History.messages)
     all_messages = blocking_stream(History.all_messages)
     mark_read = blocking(History.mark_read)

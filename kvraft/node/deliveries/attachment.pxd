@@ -1,6 +1,7 @@
 cimport cython
 
 from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.history cimport conversations
 from kvraft.machine.users.queues cimport queues
 from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry
 from kvraft.node.deliveries.events cimport AckConfirmed, Delivered

@@ -8,6 +8,7 @@ from typing import Protocol
 
 from kvraft.api.limits import QUEUE_MESSAGES_MAX
 from kvraft.machine.users.core import keys
+from kvraft.machine.users.history import conversations
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, decode_entry
 from kvraft.node.core import Proposer
@@ -269,7 +270,10 @@ class Attachment:
         self.position = last_seq
 
     def _deliver(self, row: QueueRow, seq: int, entry: EntryRow, redelivered: bool) -> None:
-        encoded = queues.encoded_delivery(self._replica.state, row, seq, entry, redelivered)
+        state = self._replica.state
+        message = queues.encoded_message(state, entry)
+        encoded = queues.encoded_delivery(row, seq, entry, message, redelivered)
+        encoded += conversations.encoded_unread(state, self.device[0], message)
         self.queued(seq, entry.size_bytes)
         self.stream.queue(Delivered(self.order.attachment_id, seq, encoded, entry.size_bytes))
 

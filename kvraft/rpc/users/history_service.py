@@ -4,18 +4,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Set
+import asyncio
+from collections.abc import Iterator, Set
 from functools import partial
 from itertools import islice
+from typing import NamedTuple
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import PAGE_SIZE_MAX, USER_ID_BYTES_MAX
+from kvraft.api.limits import MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.machine import shards
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import group_rows, previews
-from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import PAGE_BYTES_MAX, Page
@@ -29,6 +31,40 @@ _REVISION_BYTES = 8
 _POSITION_BYTES_MAX = _REVISION_BYTES + 1 + USER_ID_BYTES_MAX
 _SETTLED_MS = 10_000
 """By then, a concurrent send has ended."""
+_WORK_MAX = 8_000
+"""Of one page of conversations, or one step of an unread total: some 25 ms."""
+_SCAN_WORK = 5
+
+
+class _Metered:
+    """A reader that counts its work. One conversation may need thousands of rows."""
+
+    def __init__(self, state: StateReader) -> None:
+        self._state = state
+        self.work = 0
+
+    def get(self, key: bytes) -> bytes | None:
+        self.work += 1
+        return self._state.get(key)
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        self.work += _SCAN_WORK
+        for row in self._state.scan(start, end, reverse=reverse):
+            self.work += 1
+            yield row
+
+
+class _Sum(NamedTuple):
+    """An unread total after some of its steps."""
+
+    unread_count: int
+    is_approximate: bool
+    uncounted: bytes
+    """The name from which the user's stored sum lacked direct conversations at the first step."""
+    next_name: bytes
+    """Where the next step begins; empty after the last one."""
 
 
 class HistoryServicer(UserService):
@@ -52,7 +88,7 @@ class HistoryServicer(UserService):
         unavailable: Set[int],
     ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
-        state = previews.including(state, request.user_id)
+        state = _Metered(previews.including(state, request.user_id))
         response = history_pb2.ListConversationsResponse(header=self._header())
         size_bytes, last = 0, b""
         views = conversations.by_activity(state, request.user_id, page.after)
@@ -61,11 +97,15 @@ class HistoryServicer(UserService):
                 len(response.conversations) == page.size
                 or size_bytes > PAGE_BYTES_MAX
                 or examined == PAGE_SIZE_MAX
+                or state.work > _WORK_MAX
             ):
                 response.next_page_token = page.token(response.header.revision, last)
                 break
             last = position
-            if (summary := _summary(state, place, unavailable)) is not None:
+            conversation, is_unavailable = _find(state, place, unavailable)
+            if conversation is not None:
+                summary = conversation.summary()
+                summary.unavailable = is_unavailable
                 response.conversations.append(summary)
                 size_bytes += summary.ByteSize()
         return response
@@ -74,9 +114,11 @@ class HistoryServicer(UserService):
         self, request: history_pb2.GetConversationRequest, _context: Context
     ) -> history_pb2.GetConversationResponse:
         check_fields(request)
-        await self._fresh(request.consistency, request.min_revision)
-        response = await self._read(partial(self._conversation, request))
-        if request.group_id:
+        names = request.user_id, request.peer_id, request.group_id
+        page = Page(request, "GetConversation", *names, size_default=MEMBERS_MAX)
+        await self._fresh(request.consistency, request.min_revision, page.revision)
+        response = await self._read(partial(self._conversation, request, page))
+        if request.group_id and response.read_markers:
             markers, response.read_markers_incomplete = await self._read_available(
                 partial(_unblocked, request.user_id, list(response.read_markers))
             )
@@ -85,7 +127,7 @@ class HistoryServicer(UserService):
         return response
 
     def _conversation(
-        self, request: history_pb2.GetConversationRequest, state: StateReader
+        self, request: history_pb2.GetConversationRequest, page: Page, state: StateReader
     ) -> history_pb2.GetConversationResponse:
         user_id, group_id = request.user_id, request.group_id
         user_of(state, user_id)
@@ -96,11 +138,30 @@ class HistoryServicer(UserService):
         response = history_pb2.GetConversationResponse(
             header=self._header(), conversation=conversation.summary()
         )
-        if not group_id or group_rows.member(state, group_id, user_id) is not None:
-            for reader_id, revision in conversation.markers():
-                if reader_id != user_id:
-                    response.read_markers.add(user_id=reader_id, read_revision=revision)
+        if request.omit_read_markers or (group_id and group_rows.member(state, group_id, user_id) is None):
+            return response
+        markers, response.next_page_token = page.take(
+            (each for each in conversation.markers(page.after_id) if each[0] != user_id),
+            response.header.revision,
+            size_of=lambda _: 0,
+            last_of=lambda each: each[0],
+        )
+        for reader_id, revision in markers:
+            response.read_markers.add(user_id=reader_id, read_revision=revision)
         return response
+
+    async def GetUnreadTotal(
+        self, request: history_pb2.GetUnreadTotalRequest, _context: Context
+    ) -> history_pb2.GetUnreadTotalResponse:
+        check_fields(request)
+        await self._fresh(request.consistency, request.min_revision)
+        total = await self._read_available(partial(_add_unread, request.user_id, None))
+        while total.next_name:
+            await asyncio.sleep(0)
+            total = await self._read_available(partial(_add_unread, request.user_id, total))
+        return history_pb2.GetUnreadTotalResponse(
+            header=self._header(), unread_count=total.unread_count, approximate=total.is_approximate
+        )
 
     async def ListHistory(
         self, request: history_pb2.ListHistoryRequest, _context: Context
@@ -160,17 +221,32 @@ class HistoryServicer(UserService):
         )
 
 
-def _summary(
+def _find(
     state: StateReader, place: history_rows.Place, unavailable: Set[int]
-) -> history_pb2.Conversation | None:
-    """Returns an entry of the conversation list. Without its log, it has what the user's view records."""
+) -> tuple[conversations.Conversation | None, bool]:
+    """Returns a conversation, and whether its log is unavailable. It then has what the view records."""
     if not unavailable or shards.of_row(place.log().thread()) not in unavailable:
-        conversation = conversations.find(state, place)
-        return None if conversation is None else conversation.summary()
+        return conversations.find(state, place), False
     view = history_rows.decode_thread(state.get(place.thread()) or b"")
-    summary = conversations.Conversation(state, place, view, place.log(), history_rows.Thread()).summary()
-    summary.unavailable = True
-    return summary
+    return conversations.Conversation(state, place, view, place.log(), history_rows.Thread()), True
+
+
+def _add_unread(user_id: str, before: _Sum | None, state: StateReader, unavailable: Set[int]) -> _Sum:
+    """Returns an unread total after its next step."""
+    user_of(state, user_id)
+    state = _Metered(previews.including(state, user_id))
+    if before is None:
+        stored, uncounted = unread.find(state, keys.user_key(user_id))
+        before = _Sum(stored, False, uncounted, history_rows.GROUP)
+    count, is_approximate, uncounted, first = before
+    for place, view in conversations.without_stored_counts(state, user_id, first, uncounted):
+        if state.work > _WORK_MAX:
+            return _Sum(count, is_approximate, uncounted, place.name)
+        if view.last_number > view.seen_number:
+            conversation, is_unavailable = _find(state, place, unavailable)
+            count += 0 if conversation is None else conversation.unread_count()
+            is_approximate |= is_unavailable
+    return _Sum(count, is_approximate, uncounted, b"")
 
 
 def _unblocked(

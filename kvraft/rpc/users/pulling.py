@@ -8,6 +8,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core.rows import find_device, find_user
+from kvraft.machine.users.history import conversations
 from kvraft.machine.users.queues import queues
 from kvraft.node.serving import Serving
 from kvraft.rpc.freshness import check_served
@@ -68,5 +69,7 @@ def _look(
         if len(response.deliveries) >= size or (response.deliveries and bytes_left < 0):
             response.more = True
             break
-        response.deliveries.append(queues.delivery(row, queued))
+        delivery, message = queues.delivery(row, queued), queues.encoded_message(state, queued.entry)
+        delivery.MergeFromString(conversations.encoded_unread(state, user_id, message))
+        response.deliveries.append(delivery)
     return response

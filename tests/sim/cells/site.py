@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import groupby
 
 from kvraft.api.errors import RequestError
 from kvraft.api.shards import shard_of
@@ -53,6 +54,17 @@ class Site:
             await host.apply(home.cells, 0, CellCommand(change_map={"begin": move}))
             await asyncio.sleep(2)
             assert directory.read(home.state).owners[shard] == cell_id
+
+    async def move_shards(self, shards: range, cell_id: int) -> None:
+        """Moves those of these shards that are in cell 0."""
+        home = self.node(0)
+        owners = directory.read(home.state).owners
+        for is_home, run_of_shards in groupby(shards, lambda each: owners[each] == 0):
+            moving = list(run_of_shards)
+            if is_home:
+                move = {"first_shard": moving[0], "shard_count": len(moving), "destination": cell_id}
+                await host.apply(home.cells, 0, CellCommand(change_map={"begin": move}))
+                await asyncio.sleep(2)
 
     def hang(self, cell_id: int, duration_s: float) -> None:
         """Loses every call from and to a cell."""

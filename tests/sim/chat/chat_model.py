@@ -9,9 +9,11 @@ from kvraft.api.limits import HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.machine.results import Failed, ListResult
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.check import StateCheck
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.history import unread as stored_unread
 from kvraft.machine.users.queues import push_feed, queues
-from kvraft.v1 import contact_pb2, push_pb2
+from kvraft.v1 import contact_pb2, message_pb2, push_pb2
 from tests.sim.chat.commands import DEVICES, GROUP, USERS
 from tests.sim.history import Violation
 
@@ -259,14 +261,15 @@ class Model:
     def _check_history(self, user_id):
         places = {(user_id, peer_id): history_rows.direct(user_id, peer_id) for peer_id in USERS}
         places[GROUP] = history_rows.group_view(user_id, GROUP)
-        activity = []
+        activity, direct_unread = [], 0
         for log, place in places.items():
             expected = [each for each in self._logs[log] if user_id in each.readers]
             conversation = conversations.find(self._state, place)
             if (conversation is None) != (not expected):
                 raise Violation(f"{user_id} should see {expected} in {log}, and has {conversation}")
             if conversation is not None:
-                self._check_conversation(user_id, log, conversation, expected)
+                count = self._check_conversation(user_id, log, conversation, expected)
+                direct_unread += 0 if log == GROUP else count
                 activity.append((expected[-1].revision, place.name))
         listed = [
             place.name
@@ -275,6 +278,8 @@ class Model:
         ]
         if listed != [name for _, name in sorted(activity, reverse=True)]:
             raise Violation(f"the conversations of {user_id} are listed as {listed}, not by {activity}")
+        if (total := stored_unread.find(self._state, keys.user_key(user_id))[0]) != direct_unread:
+            raise Violation(f"{user_id} has an unread total of {total}, not {direct_unread}")
 
     def _check_conversation(self, user_id, log, conversation, expected):
         shown = [conversations.shown(each) for each in conversation.entries()]
@@ -292,6 +297,15 @@ class Model:
         unread = sum(each.revision > seen and not each.is_event and not each.is_deleted for each in expected)
         if conversation.unread_count() != unread:
             raise Violation(f"{user_id} has {conversation.unread_count()} unread in {log}, not {unread}")
+        message = message_pb2.Message(
+            sender_id=user_id, **{"group_id": log} if log == GROUP else {"user_id": log[1]}
+        )
+        delivery = message_pb2.Delivery.FromString(
+            conversations.encoded_unread(self._state, user_id, message.SerializeToString())
+        )
+        if delivery.unread.count != unread and (delivery.HasField("unread") or log != GROUP):
+            raise Violation(f"a delivery to {user_id} has {delivery.unread} in {log}, not {unread} unread")
+        return unread
 
 
 def _is_ours(request) -> bool:

@@ -75,6 +75,7 @@ CHAT_MUTANTS = (
         "deleted messages and events count as unread",
         _replaced(Conversation, "unread_count", _counts_every_entry),
     ),
+    ("a deletion leaves the stored unread count", _omitted(history, "note_deletion")),
     (
         "own messages count as unread",
         _replaced(history, "add_direct", lambda add, *each: add(*each[:4], False)),

@@ -151,9 +151,32 @@ class Checker:
     async def _check_account(self, account: Account) -> None:
         await self.check_queues(account)
         await self.check_conversations(account, None)
+        await self._check_unread(account)
         await self.check_groups(account)
         for name in self._model.files:
             await self.check_file(account, name)
+
+    async def _check_unread(self, account: Account) -> None:
+        """Compares the total and the deliveries with the conversation list, which the model has checked."""
+        user = account.user
+        listed = await self._read(history_pb2.ListConversationsRequest(user_id=user))
+        counts = {each.group_id or each.peer_id: each.unread_count for each in listed.conversations}
+        total = (await self._read(history_pb2.GetUnreadTotalRequest(user_id=user))).unread_count
+        if total != sum(counts.values()):
+            self._report(Kind.UNREAD, user, f"has a total of {total} with the conversations {counts}")
+        for device in account.devices:
+            for delivery in await self.pull(user, device):
+                message, count = delivery.message, delivery.unread.count
+                name = message.group_id or (
+                    message.user_id if message.sender_id == user else message.sender_id
+                )
+                # Another cell's group may have changed since a former member's last delivery.
+                group = self._model.groups.get(message.group_id)
+                is_current = not message.group_id or (group and account in group.members)
+                if is_current and count != counts.get(name, 0) and (delivery.HasField("unread") or not group):
+                    self._report(
+                        Kind.UNREAD, user, f"has a delivery with {count} in {name}, but lists {counts}"
+                    )
 
     def _kind_of_extra(self, account: Account, name: str, group: str, otherwise: Kind) -> Kind:
         """Classifies a message that was never addressed to an account."""

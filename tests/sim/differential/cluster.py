@@ -65,6 +65,7 @@ def _handlers(node: Node) -> dict[str, Callable[[Message, None], Awaitable[Messa
         "PullMessagesRequest": lambda request, _: pulling.pull(serving, headers, request),
         "ListHistoryRequest": history.ListHistory,
         "ListConversationsRequest": history.ListConversations,
+        "GetUnreadTotalRequest": history.GetUnreadTotal,
         "GetConversationRequest": history.GetConversation,
         "ListUserGroupsRequest": groups.ListUserGroups,
         "ListGroupMembersRequest": groups.ListGroupMembers,
@@ -75,7 +76,8 @@ def _handlers(node: Node) -> dict[str, Callable[[Message, None], Awaitable[Messa
 def _is_partial(response: Message) -> bool:
     """Lost calls can make a cell unavailable for a moment."""
     entries = (*getattr(response, "conversations", ()), *getattr(response, "groups", ()))
-    return any(each.unavailable for each in entries) or getattr(response, "read_markers_incomplete", False)
+    flags = (getattr(response, name, False) for name in ("read_markers_incomplete", "approximate"))
+    return any(each.unavailable for each in entries) or any(flags)
 
 
 class Client:

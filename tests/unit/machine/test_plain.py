@@ -34,8 +34,9 @@ def expected_of(command: Command) -> plain.Plain:
         return plain.Put(command.put.key, command.put.value)
     if command.user_data.HasField("send_message"):
         send = command.user_data.send_message
-        assert {field.name for field, _ in send.ListFields()} <= {"message", "view"}
-        return replace(plain.outgoing(send.message), view=send.view)
+        options = {name: getattr(send, name) for name in ("view", "keep_history", "copy_to_sender")}
+        assert {field.name for field, _ in send.ListFields()} <= {"message", *options}
+        return replace(plain.outgoing(send.message), **options)
     assert command.user_data.HasField("acknowledge_messages")
     ack = command.user_data.acknowledge_messages
     assert not ack.nacks
@@ -116,4 +117,5 @@ def test_both_forms_of_a_delivery_agree(devices: list[str], row: QueueRow) -> No
     (queued,) = store.live()
     for redelivered in (False, True):
         expected = queues.delivery(row, queued, redelivered=redelivered).SerializeToString()
-        assert queues.encoded_delivery(store.state, row, queued.seq, queued.entry, redelivered) == expected
+        message = queues.encoded_message(store.state, queued.entry)
+        assert queues.encoded_delivery(row, queued.seq, queued.entry, message, redelivered) == expected

@@ -497,9 +497,16 @@ type GetConversationRequest struct {
 	// Read consistency (default LINEARIZABLE).
 	Consistency Consistency `protobuf:"varint,4,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,5,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MinRevision uint64 `protobuf:"varint,5,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// Maximum read markers per page, 1 to 1,000 (default: all). A page may hold fewer and still have a
+	// successor.
+	PageSize uint32 `protobuf:"varint,6,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// `next_page_token` from the previous page, or empty for the first page.
+	PageToken string `protobuf:"bytes,7,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Whether to return no read markers, which makes the cost independent of a group's size.
+	OmitReadMarkers bool `protobuf:"varint,8,opt,name=omit_read_markers,json=omitReadMarkers,proto3" json:"omit_read_markers,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetConversationRequest) Reset() {
@@ -578,6 +585,27 @@ func (x *GetConversationRequest) GetMinRevision() uint64 {
 	return 0
 }
 
+func (x *GetConversationRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *GetConversationRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *GetConversationRequest) GetOmitReadMarkers() bool {
+	if x != nil {
+		return x.OmitReadMarkers
+	}
+	return false
+}
+
 type isGetConversationRequest_Conversation interface {
 	isGetConversationRequest_Conversation()
 }
@@ -607,8 +635,10 @@ type GetConversationResponse struct {
 	ReadMarkers []*ReadMarker `protobuf:"bytes,3,rep,name=read_markers,json=readMarkers,proto3" json:"read_markers,omitempty"`
 	// Whether the markers of some group members are omitted because their cells are unavailable.
 	ReadMarkersIncomplete bool `protobuf:"varint,4,opt,name=read_markers_incomplete,json=readMarkersIncomplete,proto3" json:"read_markers_incomplete,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// Token for the next page of read markers, or empty on the last page.
+	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetConversationResponse) Reset() {
@@ -669,6 +699,142 @@ func (x *GetConversationResponse) GetReadMarkersIncomplete() bool {
 	return false
 }
 
+func (x *GetConversationResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// Request for GetUnreadTotal.
+type GetUnreadTotalRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// Read consistency (default LINEARIZABLE).
+	Consistency Consistency `protobuf:"varint,2,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
+	// Minimum revision to wait for with AT_LEAST consistency.
+	MinRevision   uint64 `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetUnreadTotalRequest) Reset() {
+	*x = GetUnreadTotalRequest{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetUnreadTotalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetUnreadTotalRequest) ProtoMessage() {}
+
+func (x *GetUnreadTotalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetUnreadTotalRequest.ProtoReflect.Descriptor instead.
+func (*GetUnreadTotalRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *GetUnreadTotalRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *GetUnreadTotalRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+func (x *GetUnreadTotalRequest) GetMinRevision() uint64 {
+	if x != nil {
+		return x.MinRevision
+	}
+	return 0
+}
+
+// Response from GetUnreadTotal.
+type GetUnreadTotalResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the state read.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Sum of `Conversation.unread_count` over the user's conversations.
+	UnreadCount uint64 `protobuf:"varint,2,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
+	// Whether the cell of a group with unread entries is unavailable. `unread_count` may then be too
+	// high, as in `Conversation.unavailable`.
+	Approximate   bool `protobuf:"varint,3,opt,name=approximate,proto3" json:"approximate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetUnreadTotalResponse) Reset() {
+	*x = GetUnreadTotalResponse{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetUnreadTotalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetUnreadTotalResponse) ProtoMessage() {}
+
+func (x *GetUnreadTotalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetUnreadTotalResponse.ProtoReflect.Descriptor instead.
+func (*GetUnreadTotalResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *GetUnreadTotalResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *GetUnreadTotalResponse) GetUnreadCount() uint64 {
+	if x != nil {
+		return x.UnreadCount
+	}
+	return 0
+}
+
+func (x *GetUnreadTotalResponse) GetApproximate() bool {
+	if x != nil {
+		return x.Approximate
+	}
+	return false
+}
+
 // Request for ListHistory.
 type ListHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -700,7 +866,7 @@ type ListHistoryRequest struct {
 
 func (x *ListHistoryRequest) Reset() {
 	*x = ListHistoryRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[7]
+	mi := &file_kvraft_v1_history_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +878,7 @@ func (x *ListHistoryRequest) String() string {
 func (*ListHistoryRequest) ProtoMessage() {}
 
 func (x *ListHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[7]
+	mi := &file_kvraft_v1_history_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +891,7 @@ func (x *ListHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ListHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListHistoryRequest) GetUserId() string {
@@ -835,7 +1001,7 @@ type ListHistoryResponse struct {
 
 func (x *ListHistoryResponse) Reset() {
 	*x = ListHistoryResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[8]
+	mi := &file_kvraft_v1_history_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +1013,7 @@ func (x *ListHistoryResponse) String() string {
 func (*ListHistoryResponse) ProtoMessage() {}
 
 func (x *ListHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[8]
+	mi := &file_kvraft_v1_history_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +1026,7 @@ func (x *ListHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHistoryResponse.ProtoReflect.Descriptor instead.
 func (*ListHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListHistoryResponse) GetHeader() *ResponseHeader {
@@ -918,19 +1084,32 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x19ListConversationsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12=\n" +
 	"\rconversations\x18\x02 \x03(\v2\x17.kvraft.v1.ConversationR\rconversations\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xd6\x01\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xbe\x02\n" +
 	"\x16GetConversationRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x03 \x01(\tH\x00R\agroupId\x128\n" +
 	"\vconsistency\x18\x04 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x05 \x01(\x04R\vminRevisionB\x0e\n" +
-	"\fconversation\"\xfb\x01\n" +
+	"\fmin_revision\x18\x05 \x01(\x04R\vminRevision\x12\x1b\n" +
+	"\tpage_size\x18\x06 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\a \x01(\tR\tpageToken\x12*\n" +
+	"\x11omit_read_markers\x18\b \x01(\bR\x0fomitReadMarkersB\x0e\n" +
+	"\fconversation\"\xa3\x02\n" +
 	"\x17GetConversationResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
 	"\fconversation\x18\x02 \x01(\v2\x17.kvraft.v1.ConversationR\fconversation\x128\n" +
 	"\fread_markers\x18\x03 \x03(\v2\x15.kvraft.v1.ReadMarkerR\vreadMarkers\x126\n" +
-	"\x17read_markers_incomplete\x18\x04 \x01(\bR\x15readMarkersIncomplete\"\xee\x02\n" +
+	"\x17read_markers_incomplete\x18\x04 \x01(\bR\x15readMarkersIncomplete\x12&\n" +
+	"\x0fnext_page_token\x18\x05 \x01(\tR\rnextPageToken\"\x8d\x01\n" +
+	"\x15GetUnreadTotalRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x128\n" +
+	"\vconsistency\x18\x02 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
+	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"\x90\x01\n" +
+	"\x16GetUnreadTotalResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12!\n" +
+	"\funread_count\x18\x02 \x01(\x04R\vunreadCount\x12 \n" +
+	"\vapproximate\x18\x03 \x01(\bR\vapproximate\"\xee\x02\n" +
 	"\x12ListHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
@@ -950,12 +1129,14 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +
-	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\xb7\x03\n" +
+	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\xa4\x04\n" +
 	"\x0eHistoryService\x12t\n" +
 	"\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12n\n" +
 	"\x0fGetConversation\x12!.kvraft.v1.GetConversationRequest\x1a\".kvraft.v1.GetConversationResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x02\x90\x02\x01\x12b\n" +
+	"\auser_id\x18\x01(\x02\x90\x02\x01\x12k\n" +
+	"\x0eGetUnreadTotal\x12 .kvraft.v1.GetUnreadTotalRequest\x1a!.kvraft.v1.GetUnreadTotalResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x01(\x03\x90\x02\x01\x12b\n" +
 	"\vListHistory\x12\x1d.kvraft.v1.ListHistoryRequest\x1a\x1e.kvraft.v1.ListHistoryResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12[\n" +
 	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\xaa\xbb\x18\x0f\n" +
@@ -975,7 +1156,7 @@ func file_kvraft_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_kvraft_v1_history_proto_goTypes = []any{
 	(HistoryDirection)(0),             // 0: kvraft.v1.HistoryDirection
 	(*HistoryEntry)(nil),              // 1: kvraft.v1.HistoryEntry
@@ -985,43 +1166,49 @@ var file_kvraft_v1_history_proto_goTypes = []any{
 	(*ListConversationsResponse)(nil), // 5: kvraft.v1.ListConversationsResponse
 	(*GetConversationRequest)(nil),    // 6: kvraft.v1.GetConversationRequest
 	(*GetConversationResponse)(nil),   // 7: kvraft.v1.GetConversationResponse
-	(*ListHistoryRequest)(nil),        // 8: kvraft.v1.ListHistoryRequest
-	(*ListHistoryResponse)(nil),       // 9: kvraft.v1.ListHistoryResponse
-	(*Message)(nil),                   // 10: kvraft.v1.Message
-	(*timestamppb.Timestamp)(nil),     // 11: google.protobuf.Timestamp
-	(Consistency)(0),                  // 12: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),            // 13: kvraft.v1.ResponseHeader
-	(*MarkReadRequest)(nil),           // 14: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),          // 15: kvraft.v1.MarkReadResponse
+	(*GetUnreadTotalRequest)(nil),     // 8: kvraft.v1.GetUnreadTotalRequest
+	(*GetUnreadTotalResponse)(nil),    // 9: kvraft.v1.GetUnreadTotalResponse
+	(*ListHistoryRequest)(nil),        // 10: kvraft.v1.ListHistoryRequest
+	(*ListHistoryResponse)(nil),       // 11: kvraft.v1.ListHistoryResponse
+	(*Message)(nil),                   // 12: kvraft.v1.Message
+	(*timestamppb.Timestamp)(nil),     // 13: google.protobuf.Timestamp
+	(Consistency)(0),                  // 14: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),            // 15: kvraft.v1.ResponseHeader
+	(*MarkReadRequest)(nil),           // 16: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),          // 17: kvraft.v1.MarkReadResponse
 }
 var file_kvraft_v1_history_proto_depIdxs = []int32{
-	10, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
-	11, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
+	12, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
+	13, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
 	1,  // 2: kvraft.v1.Conversation.last_entry:type_name -> kvraft.v1.HistoryEntry
-	12, // 3: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
-	13, // 4: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	14, // 3: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
+	15, // 4: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 5: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
-	12, // 6: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
-	13, // 7: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	14, // 6: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
+	15, // 7: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 8: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
 	3,  // 9: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
-	0,  // 10: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
-	12, // 11: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
-	13, // 12: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 13: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
-	4,  // 14: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
-	6,  // 15: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
-	8,  // 16: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
-	14, // 17: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
-	5,  // 18: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
-	7,  // 19: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
-	9,  // 20: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
-	15, // 21: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
-	18, // [18:22] is the sub-list for method output_type
-	14, // [14:18] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	14, // 10: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
+	15, // 11: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 12: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
+	14, // 13: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
+	15, // 14: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 15: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
+	4,  // 16: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
+	6,  // 17: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
+	8,  // 18: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
+	10, // 19: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
+	16, // 20: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
+	5,  // 21: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
+	7,  // 22: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
+	9,  // 23: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
+	11, // 24: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
+	17, // 25: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
+	21, // [21:26] is the sub-list for method output_type
+	16, // [16:21] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_history_proto_init() }
@@ -1040,7 +1227,7 @@ func file_kvraft_v1_history_proto_init() {
 		(*GetConversationRequest_PeerId)(nil),
 		(*GetConversationRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[7].OneofWrappers = []any{
+	file_kvraft_v1_history_proto_msgTypes[9].OneofWrappers = []any{
 		(*ListHistoryRequest_PeerId)(nil),
 		(*ListHistoryRequest_GroupId)(nil),
 	}
@@ -1050,7 +1237,7 @@ func file_kvraft_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_history_proto_rawDesc), len(file_kvraft_v1_history_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	HistoryService_ListConversations_FullMethodName = "/kvraft.v1.HistoryService/ListConversations"
 	HistoryService_GetConversation_FullMethodName   = "/kvraft.v1.HistoryService/GetConversation"
+	HistoryService_GetUnreadTotal_FullMethodName    = "/kvraft.v1.HistoryService/GetUnreadTotal"
 	HistoryService_ListHistory_FullMethodName       = "/kvraft.v1.HistoryService/ListHistory"
 	HistoryService_MarkRead_FullMethodName          = "/kvraft.v1.HistoryService/MarkRead"
 )
@@ -44,6 +45,9 @@ type HistoryServiceClient interface {
 	// Returns one conversation with the read markers of its other participants. If the user has no
 	// history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
 	GetConversation(ctx context.Context, in *GetConversationRequest, opts ...grpc.CallOption) (*GetConversationResponse, error)
+	// Returns the number of unread messages in all of a user's conversations. The cost does not depend
+	// on the number of direct conversations; each group adds a little.
+	GetUnreadTotal(ctx context.Context, in *GetUnreadTotalRequest, opts ...grpc.CallOption) (*GetUnreadTotalResponse, error)
 	// Lists the messages of a conversation in either direction. In a group, a user sees only the
 	// messages sent while they were a member. A conversation without history returns an empty page.
 	ListHistory(ctx context.Context, in *ListHistoryRequest, opts ...grpc.CallOption) (*ListHistoryResponse, error)
@@ -75,6 +79,16 @@ func (c *historyServiceClient) GetConversation(ctx context.Context, in *GetConve
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetConversationResponse)
 	err := c.cc.Invoke(ctx, HistoryService_GetConversation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *historyServiceClient) GetUnreadTotal(ctx context.Context, in *GetUnreadTotalRequest, opts ...grpc.CallOption) (*GetUnreadTotalResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetUnreadTotalResponse)
+	err := c.cc.Invoke(ctx, HistoryService_GetUnreadTotal_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -114,6 +128,9 @@ type HistoryServiceServer interface {
 	// Returns one conversation with the read markers of its other participants. If the user has no
 	// history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
 	GetConversation(context.Context, *GetConversationRequest) (*GetConversationResponse, error)
+	// Returns the number of unread messages in all of a user's conversations. The cost does not depend
+	// on the number of direct conversations; each group adds a little.
+	GetUnreadTotal(context.Context, *GetUnreadTotalRequest) (*GetUnreadTotalResponse, error)
 	// Lists the messages of a conversation in either direction. In a group, a user sees only the
 	// messages sent while they were a member. A conversation without history returns an empty page.
 	ListHistory(context.Context, *ListHistoryRequest) (*ListHistoryResponse, error)
@@ -136,6 +153,9 @@ func (UnimplementedHistoryServiceServer) ListConversations(context.Context, *Lis
 }
 func (UnimplementedHistoryServiceServer) GetConversation(context.Context, *GetConversationRequest) (*GetConversationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetConversation not implemented")
+}
+func (UnimplementedHistoryServiceServer) GetUnreadTotal(context.Context, *GetUnreadTotalRequest) (*GetUnreadTotalResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetUnreadTotal not implemented")
 }
 func (UnimplementedHistoryServiceServer) ListHistory(context.Context, *ListHistoryRequest) (*ListHistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListHistory not implemented")
@@ -200,6 +220,24 @@ func _HistoryService_GetConversation_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HistoryService_GetUnreadTotal_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetUnreadTotalRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServiceServer).GetUnreadTotal(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HistoryService_GetUnreadTotal_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServiceServer).GetUnreadTotal(ctx, req.(*GetUnreadTotalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _HistoryService_ListHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListHistoryRequest)
 	if err := dec(in); err != nil {
@@ -250,6 +288,10 @@ var HistoryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetConversation",
 			Handler:    _HistoryService_GetConversation_Handler,
+		},
+		{
+			MethodName: "GetUnreadTotal",
+			Handler:    _HistoryService_GetUnreadTotal_Handler,
 		},
 		{
 			MethodName: "ListHistory",

@@ -470,7 +470,7 @@ func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateUploadCommand_Step.Descriptor instead.
 func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58, 0}
 }
 
 // A reference to an externally stored file.
@@ -2377,7 +2377,11 @@ type Delivery struct {
 	// Whether the current leader knows of an earlier delivery of this message.
 	Redelivered bool `protobuf:"varint,6,opt,name=redelivered,proto3" json:"redelivered,omitempty"`
 	// Expiration time of the message.
-	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// The state of the message's conversation when this delivery was sent, also for events and
+	// redeliveries. Unset for ephemeral messages, without history, and in the rare case that counting
+	// needs another cell or many rows; call GetConversation then.
+	Unread        *Unread `protobuf:"bytes,8,opt,name=unread,proto3" json:"unread,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2461,6 +2465,69 @@ func (x *Delivery) GetExpireTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Delivery) GetUnread() *Unread {
+	if x != nil {
+		return x.Unread
+	}
+	return nil
+}
+
+// The unread messages of a user in one conversation.
+type Unread struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of unread messages, as in `Conversation.unread_count`. It includes messages that are
+	// later in the queue.
+	Count uint64 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// The user's read marker. A client that knows a later marker should ignore `count`.
+	ReadRevision  uint64 `protobuf:"varint,2,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Unread) Reset() {
+	*x = Unread{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unread) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unread) ProtoMessage() {}
+
+func (x *Unread) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unread.ProtoReflect.Descriptor instead.
+func (*Unread) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Unread) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Unread) GetReadRevision() uint64 {
+	if x != nil {
+		return x.ReadRevision
+	}
+	return 0
+}
+
 // Request for PullMessages.
 type PullMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2481,7 +2548,7 @@ type PullMessagesRequest struct {
 
 func (x *PullMessagesRequest) Reset() {
 	*x = PullMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	mi := &file_kvraft_v1_message_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2493,7 +2560,7 @@ func (x *PullMessagesRequest) String() string {
 func (*PullMessagesRequest) ProtoMessage() {}
 
 func (x *PullMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	mi := &file_kvraft_v1_message_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2506,7 +2573,7 @@ func (x *PullMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullMessagesRequest.ProtoReflect.Descriptor instead.
 func (*PullMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PullMessagesRequest) GetUserId() string {
@@ -2559,7 +2626,7 @@ type PullMessagesResponse struct {
 
 func (x *PullMessagesResponse) Reset() {
 	*x = PullMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[22]
+	mi := &file_kvraft_v1_message_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2571,7 +2638,7 @@ func (x *PullMessagesResponse) String() string {
 func (*PullMessagesResponse) ProtoMessage() {}
 
 func (x *PullMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[22]
+	mi := &file_kvraft_v1_message_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2584,7 +2651,7 @@ func (x *PullMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullMessagesResponse.ProtoReflect.Descriptor instead.
 func (*PullMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PullMessagesResponse) GetHeader() *ResponseHeader {
@@ -2633,7 +2700,7 @@ type AcknowledgeMessagesRequest struct {
 
 func (x *AcknowledgeMessagesRequest) Reset() {
 	*x = AcknowledgeMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[23]
+	mi := &file_kvraft_v1_message_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2712,7 @@ func (x *AcknowledgeMessagesRequest) String() string {
 func (*AcknowledgeMessagesRequest) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[23]
+	mi := &file_kvraft_v1_message_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2725,7 @@ func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AcknowledgeMessagesRequest) GetUserId() string {
@@ -2727,7 +2794,7 @@ type AcknowledgeMessagesResponse struct {
 
 func (x *AcknowledgeMessagesResponse) Reset() {
 	*x = AcknowledgeMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[24]
+	mi := &file_kvraft_v1_message_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2806,7 @@ func (x *AcknowledgeMessagesResponse) String() string {
 func (*AcknowledgeMessagesResponse) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[24]
+	mi := &file_kvraft_v1_message_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2819,7 @@ func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AcknowledgeMessagesResponse) GetHeader() *ResponseHeader {
@@ -2829,7 +2896,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[25]
+	mi := &file_kvraft_v1_message_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2908,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[25]
+	mi := &file_kvraft_v1_message_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2921,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Queue) GetUserId() string {
@@ -2986,7 +3053,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[26]
+	mi := &file_kvraft_v1_message_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2998,7 +3065,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[26]
+	mi := &file_kvraft_v1_message_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3011,7 +3078,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{26}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetQueueRequest) GetUserId() string {
@@ -3055,7 +3122,7 @@ type GetQueueResponse struct {
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[27]
+	mi := &file_kvraft_v1_message_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3067,7 +3134,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[27]
+	mi := &file_kvraft_v1_message_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3080,7 +3147,7 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{27}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetQueueResponse) GetHeader() *ResponseHeader {
@@ -3120,7 +3187,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[28]
+	mi := &file_kvraft_v1_message_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3132,7 +3199,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[28]
+	mi := &file_kvraft_v1_message_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3145,7 +3212,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{28}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListQueuesRequest) GetUserId() string {
@@ -3214,7 +3281,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[29]
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3293,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[29]
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3306,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{29}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListQueuesResponse) GetHeader() *ResponseHeader {
@@ -3285,7 +3352,7 @@ type PurgeQueueRequest struct {
 
 func (x *PurgeQueueRequest) Reset() {
 	*x = PurgeQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3364,7 @@ func (x *PurgeQueueRequest) String() string {
 func (*PurgeQueueRequest) ProtoMessage() {}
 
 func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3310,7 +3377,7 @@ func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueRequest.ProtoReflect.Descriptor instead.
 func (*PurgeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeQueueRequest) GetUserId() string {
@@ -3349,7 +3416,7 @@ type PurgeQueueResponse struct {
 
 func (x *PurgeQueueResponse) Reset() {
 	*x = PurgeQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3361,7 +3428,7 @@ func (x *PurgeQueueResponse) String() string {
 func (*PurgeQueueResponse) ProtoMessage() {}
 
 func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3374,7 +3441,7 @@ func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueResponse.ProtoReflect.Descriptor instead.
 func (*PurgeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeQueueResponse) GetHeader() *ResponseHeader {
@@ -3417,7 +3484,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3496,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3509,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeadLetter) GetSeq() uint64 {
@@ -3502,7 +3569,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3514,7 +3581,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3527,7 +3594,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListDeadLettersRequest) GetUserId() string {
@@ -3587,7 +3654,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3666,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3679,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -3654,7 +3721,7 @@ type RedriveDeadLettersRequest struct {
 
 func (x *RedriveDeadLettersRequest) Reset() {
 	*x = RedriveDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3666,7 +3733,7 @@ func (x *RedriveDeadLettersRequest) String() string {
 func (*RedriveDeadLettersRequest) ProtoMessage() {}
 
 func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3679,7 +3746,7 @@ func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RedriveDeadLettersRequest) GetUserId() string {
@@ -3725,7 +3792,7 @@ type RedriveDeadLettersResponse struct {
 
 func (x *RedriveDeadLettersResponse) Reset() {
 	*x = RedriveDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3737,7 +3804,7 @@ func (x *RedriveDeadLettersResponse) String() string {
 func (*RedriveDeadLettersResponse) ProtoMessage() {}
 
 func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3750,7 +3817,7 @@ func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RedriveDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -3791,7 +3858,7 @@ type DeleteDeadLettersRequest struct {
 
 func (x *DeleteDeadLettersRequest) Reset() {
 	*x = DeleteDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3870,7 @@ func (x *DeleteDeadLettersRequest) String() string {
 func (*DeleteDeadLettersRequest) ProtoMessage() {}
 
 func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3883,7 @@ func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DeleteDeadLettersRequest) GetUserId() string {
@@ -3860,7 +3927,7 @@ type DeleteDeadLettersResponse struct {
 
 func (x *DeleteDeadLettersResponse) Reset() {
 	*x = DeleteDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +3939,7 @@ func (x *DeleteDeadLettersResponse) String() string {
 func (*DeleteDeadLettersResponse) ProtoMessage() {}
 
 func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +3952,7 @@ func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeleteDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -3928,7 +3995,7 @@ type MarkReadRequest struct {
 
 func (x *MarkReadRequest) Reset() {
 	*x = MarkReadRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4007,7 @@ func (x *MarkReadRequest) String() string {
 func (*MarkReadRequest) ProtoMessage() {}
 
 func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4020,7 @@ func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadRequest.ProtoReflect.Descriptor instead.
 func (*MarkReadRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MarkReadRequest) GetUserId() string {
@@ -4049,7 +4116,7 @@ type MarkReadResponse struct {
 
 func (x *MarkReadResponse) Reset() {
 	*x = MarkReadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4061,7 +4128,7 @@ func (x *MarkReadResponse) String() string {
 func (*MarkReadResponse) ProtoMessage() {}
 
 func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4074,7 +4141,7 @@ func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadResponse.ProtoReflect.Descriptor instead.
 func (*MarkReadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MarkReadResponse) GetHeader() *ResponseHeader {
@@ -4111,7 +4178,7 @@ type PushToken struct {
 
 func (x *PushToken) Reset() {
 	*x = PushToken{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4123,7 +4190,7 @@ func (x *PushToken) String() string {
 func (*PushToken) ProtoMessage() {}
 
 func (x *PushToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4136,7 +4203,7 @@ func (x *PushToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushToken.ProtoReflect.Descriptor instead.
 func (*PushToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PushToken) GetProvider() string {
@@ -4170,7 +4237,7 @@ type SetPushTokenRequest struct {
 
 func (x *SetPushTokenRequest) Reset() {
 	*x = SetPushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4182,7 +4249,7 @@ func (x *SetPushTokenRequest) String() string {
 func (*SetPushTokenRequest) ProtoMessage() {}
 
 func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4195,7 +4262,7 @@ func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenRequest.ProtoReflect.Descriptor instead.
 func (*SetPushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetPushTokenRequest) GetUserId() string {
@@ -4237,7 +4304,7 @@ type SetPushTokenResponse struct {
 
 func (x *SetPushTokenResponse) Reset() {
 	*x = SetPushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4316,7 @@ func (x *SetPushTokenResponse) String() string {
 func (*SetPushTokenResponse) ProtoMessage() {}
 
 func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4329,7 @@ func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenResponse.ProtoReflect.Descriptor instead.
 func (*SetPushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetPushTokenResponse) GetHeader() *ResponseHeader {
@@ -4287,7 +4354,7 @@ type DeletePushTokenRequest struct {
 
 func (x *DeletePushTokenRequest) Reset() {
 	*x = DeletePushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4299,7 +4366,7 @@ func (x *DeletePushTokenRequest) String() string {
 func (*DeletePushTokenRequest) ProtoMessage() {}
 
 func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4312,7 +4379,7 @@ func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeletePushTokenRequest) GetUserId() string {
@@ -4349,7 +4416,7 @@ type DeletePushTokenResponse struct {
 
 func (x *DeletePushTokenResponse) Reset() {
 	*x = DeletePushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4428,7 @@ func (x *DeletePushTokenResponse) String() string {
 func (*DeletePushTokenResponse) ProtoMessage() {}
 
 func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4441,7 @@ func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DeletePushTokenResponse) GetHeader() *ResponseHeader {
@@ -4417,7 +4484,7 @@ type PushEntry struct {
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4429,7 +4496,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4442,7 +4509,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PushEntry) GetUserId() string {
@@ -4518,7 +4585,7 @@ type LeasePushEntriesRequest struct {
 
 func (x *LeasePushEntriesRequest) Reset() {
 	*x = LeasePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4530,7 +4597,7 @@ func (x *LeasePushEntriesRequest) String() string {
 func (*LeasePushEntriesRequest) ProtoMessage() {}
 
 func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4543,7 +4610,7 @@ func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LeasePushEntriesRequest) GetMaxEntries() uint32 {
@@ -4587,7 +4654,7 @@ type LeasePushEntriesResponse struct {
 
 func (x *LeasePushEntriesResponse) Reset() {
 	*x = LeasePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4599,7 +4666,7 @@ func (x *LeasePushEntriesResponse) String() string {
 func (*LeasePushEntriesResponse) ProtoMessage() {}
 
 func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4612,7 +4679,7 @@ func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LeasePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -4648,7 +4715,7 @@ type PushResult struct {
 
 func (x *PushResult) Reset() {
 	*x = PushResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4660,7 +4727,7 @@ func (x *PushResult) String() string {
 func (*PushResult) ProtoMessage() {}
 
 func (x *PushResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4673,7 +4740,7 @@ func (x *PushResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResult.ProtoReflect.Descriptor instead.
 func (*PushResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PushResult) GetUserId() string {
@@ -4724,7 +4791,7 @@ type AcknowledgePushEntriesRequest struct {
 
 func (x *AcknowledgePushEntriesRequest) Reset() {
 	*x = AcknowledgePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4736,7 +4803,7 @@ func (x *AcknowledgePushEntriesRequest) String() string {
 func (*AcknowledgePushEntriesRequest) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4749,7 +4816,7 @@ func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AcknowledgePushEntriesRequest) GetResults() []*PushResult {
@@ -4779,7 +4846,7 @@ type AcknowledgePushEntriesResponse struct {
 
 func (x *AcknowledgePushEntriesResponse) Reset() {
 	*x = AcknowledgePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4791,7 +4858,7 @@ func (x *AcknowledgePushEntriesResponse) String() string {
 func (*AcknowledgePushEntriesResponse) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4804,7 +4871,7 @@ func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AcknowledgePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -4844,7 +4911,7 @@ type Media struct {
 
 func (x *Media) Reset() {
 	*x = Media{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +4923,7 @@ func (x *Media) String() string {
 func (*Media) ProtoMessage() {}
 
 func (x *Media) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +4936,7 @@ func (x *Media) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Media.ProtoReflect.Descriptor instead.
 func (*Media) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Media) GetUserId() string {
@@ -4929,7 +4996,7 @@ type DeleteMediaRequest struct {
 
 func (x *DeleteMediaRequest) Reset() {
 	*x = DeleteMediaRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4941,7 +5008,7 @@ func (x *DeleteMediaRequest) String() string {
 func (*DeleteMediaRequest) ProtoMessage() {}
 
 func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4954,7 +5021,7 @@ func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DeleteMediaRequest) GetUserId() string {
@@ -4991,7 +5058,7 @@ type DeleteMediaResponse struct {
 
 func (x *DeleteMediaResponse) Reset() {
 	*x = DeleteMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5070,7 @@ func (x *DeleteMediaResponse) String() string {
 func (*DeleteMediaResponse) ProtoMessage() {}
 
 func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5083,7 @@ func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DeleteMediaResponse) GetHeader() *ResponseHeader {
@@ -5059,7 +5126,7 @@ type ReserveMediaCommand struct {
 
 func (x *ReserveMediaCommand) Reset() {
 	*x = ReserveMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5071,7 +5138,7 @@ func (x *ReserveMediaCommand) String() string {
 func (*ReserveMediaCommand) ProtoMessage() {}
 
 func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5084,7 +5151,7 @@ func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaCommand.ProtoReflect.Descriptor instead.
 func (*ReserveMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReserveMediaCommand) GetUserId() string {
@@ -5154,7 +5221,7 @@ type ReserveMediaResponse struct {
 
 func (x *ReserveMediaResponse) Reset() {
 	*x = ReserveMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5166,7 +5233,7 @@ func (x *ReserveMediaResponse) String() string {
 func (*ReserveMediaResponse) ProtoMessage() {}
 
 func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5179,7 +5246,7 @@ func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaResponse.ProtoReflect.Descriptor instead.
 func (*ReserveMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReserveMediaResponse) GetMedia() *Media {
@@ -5211,7 +5278,7 @@ type UpdateUploadCommand struct {
 
 func (x *UpdateUploadCommand) Reset() {
 	*x = UpdateUploadCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5223,7 +5290,7 @@ func (x *UpdateUploadCommand) String() string {
 func (*UpdateUploadCommand) ProtoMessage() {}
 
 func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5236,7 +5303,7 @@ func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadCommand.ProtoReflect.Descriptor instead.
 func (*UpdateUploadCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *UpdateUploadCommand) GetUserId() string {
@@ -5292,7 +5359,7 @@ type UpdateUploadResponse struct {
 
 func (x *UpdateUploadResponse) Reset() {
 	*x = UpdateUploadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5371,7 @@ func (x *UpdateUploadResponse) String() string {
 func (*UpdateUploadResponse) ProtoMessage() {}
 
 func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5384,7 @@ func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadResponse.ProtoReflect.Descriptor instead.
 func (*UpdateUploadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UpdateUploadResponse) GetMedia() *Media {
@@ -5342,7 +5409,7 @@ type BindMediaStoreCommand struct {
 
 func (x *BindMediaStoreCommand) Reset() {
 	*x = BindMediaStoreCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5354,7 +5421,7 @@ func (x *BindMediaStoreCommand) String() string {
 func (*BindMediaStoreCommand) ProtoMessage() {}
 
 func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5367,7 +5434,7 @@ func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreCommand.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *BindMediaStoreCommand) GetStoreId() []byte {
@@ -5400,7 +5467,7 @@ type BindMediaStoreResponse struct {
 
 func (x *BindMediaStoreResponse) Reset() {
 	*x = BindMediaStoreResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5412,7 +5479,7 @@ func (x *BindMediaStoreResponse) String() string {
 func (*BindMediaStoreResponse) ProtoMessage() {}
 
 func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5425,7 +5492,7 @@ func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreResponse.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
 }
 
 // Internal: removes objects from the garbage list after their deletion from the store.
@@ -5439,7 +5506,7 @@ type ForgetMediaCommand struct {
 
 func (x *ForgetMediaCommand) Reset() {
 	*x = ForgetMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5451,7 +5518,7 @@ func (x *ForgetMediaCommand) String() string {
 func (*ForgetMediaCommand) ProtoMessage() {}
 
 func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5464,7 +5531,7 @@ func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaCommand.ProtoReflect.Descriptor instead.
 func (*ForgetMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ForgetMediaCommand) GetEntries() [][]byte {
@@ -5483,7 +5550,7 @@ type ForgetMediaResponse struct {
 
 func (x *ForgetMediaResponse) Reset() {
 	*x = ForgetMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5495,7 +5562,7 @@ func (x *ForgetMediaResponse) String() string {
 func (*ForgetMediaResponse) ProtoMessage() {}
 
 func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5508,7 +5575,7 @@ func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
 }
 
 // An earlier message of the same sender. A device that does not have it ignores the event.
@@ -5524,7 +5591,7 @@ type MessageEvent_Target struct {
 
 func (x *MessageEvent_Target) Reset() {
 	*x = MessageEvent_Target{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5536,7 +5603,7 @@ func (x *MessageEvent_Target) String() string {
 func (*MessageEvent_Target) ProtoMessage() {}
 
 func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5577,7 +5644,7 @@ type MessageEvent_Read struct {
 
 func (x *MessageEvent_Read) Reset() {
 	*x = MessageEvent_Read{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5589,7 +5656,7 @@ func (x *MessageEvent_Read) String() string {
 func (*MessageEvent_Read) ProtoMessage() {}
 
 func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5629,7 +5696,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5641,7 +5708,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +5768,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5713,7 +5780,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5795,7 +5862,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5807,7 +5874,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5882,7 +5949,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5894,7 +5961,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5949,7 +6016,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5961,7 +6028,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6003,7 +6070,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6015,7 +6082,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6072,7 +6139,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6151,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6124,7 +6191,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6136,7 +6203,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6168,7 +6235,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6180,7 +6247,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6237,7 +6304,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6249,7 +6316,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6315,7 +6382,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6327,7 +6394,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6340,7 +6407,7 @@ func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry_Alert.ProtoReflect.Descriptor instead.
 func (*PushEntry_Alert) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47, 0}
 }
 
 func (x *PushEntry_Alert) GetSenderId() string {
@@ -6571,7 +6638,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1b\n" +
 	"\tleader_id\x18\x04 \x01(\x04R\bleaderId\x12%\n" +
 	"\x0eleader_address\x18\x05 \x01(\tR\rleaderAddressB\a\n" +
-	"\x05event\"\x9c\x02\n" +
+	"\x05event\"\xc7\x02\n" +
 	"\bDelivery\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12,\n" +
 	"\amessage\x18\x02 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12;\n" +
@@ -6581,7 +6648,11 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\aattempt\x18\x05 \x01(\rR\aattempt\x12 \n" +
 	"\vredelivered\x18\x06 \x01(\bR\vredelivered\x12;\n" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTime\"\xba\x01\n" +
+	"expireTime\x12)\n" +
+	"\x06unread\x18\b \x01(\v2\x11.kvraft.v1.UnreadR\x06unread\"C\n" +
+	"\x06Unread\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12#\n" +
+	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\"\xba\x01\n" +
 	"\x13PullMessagesRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
@@ -6910,7 +6981,7 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                         // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                    // 1: kvraft.v1.MembershipChange
@@ -6940,204 +7011,206 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(*ReceiveMessagesResponse)(nil),          // 25: kvraft.v1.ReceiveMessagesResponse
 	(*ReceiveEvent)(nil),                     // 26: kvraft.v1.ReceiveEvent
 	(*Delivery)(nil),                         // 27: kvraft.v1.Delivery
-	(*PullMessagesRequest)(nil),              // 28: kvraft.v1.PullMessagesRequest
-	(*PullMessagesResponse)(nil),             // 29: kvraft.v1.PullMessagesResponse
-	(*AcknowledgeMessagesRequest)(nil),       // 30: kvraft.v1.AcknowledgeMessagesRequest
-	(*AcknowledgeMessagesResponse)(nil),      // 31: kvraft.v1.AcknowledgeMessagesResponse
-	(*Queue)(nil),                            // 32: kvraft.v1.Queue
-	(*GetQueueRequest)(nil),                  // 33: kvraft.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),                 // 34: kvraft.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),                // 35: kvraft.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),               // 36: kvraft.v1.ListQueuesResponse
-	(*PurgeQueueRequest)(nil),                // 37: kvraft.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),               // 38: kvraft.v1.PurgeQueueResponse
-	(*DeadLetter)(nil),                       // 39: kvraft.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),           // 40: kvraft.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),          // 41: kvraft.v1.ListDeadLettersResponse
-	(*RedriveDeadLettersRequest)(nil),        // 42: kvraft.v1.RedriveDeadLettersRequest
-	(*RedriveDeadLettersResponse)(nil),       // 43: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersRequest)(nil),         // 44: kvraft.v1.DeleteDeadLettersRequest
-	(*DeleteDeadLettersResponse)(nil),        // 45: kvraft.v1.DeleteDeadLettersResponse
-	(*MarkReadRequest)(nil),                  // 46: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),                 // 47: kvraft.v1.MarkReadResponse
-	(*PushToken)(nil),                        // 48: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),              // 49: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),             // 50: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),           // 51: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),          // 52: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                        // 53: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),          // 54: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),         // 55: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                       // 56: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),    // 57: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),   // 58: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                            // 59: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),               // 60: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),              // 61: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),              // 62: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),             // 63: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),              // 64: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),             // 65: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),            // 66: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),           // 67: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),               // 68: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),              // 69: kvraft.v1.ForgetMediaResponse
-	(*MessageEvent_Target)(nil),              // 70: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                // 71: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Membership)(nil),          // 72: kvraft.v1.MessageEvent.Membership
-	(*BatchSendMessagesResponse_Result)(nil), // 73: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                      // 74: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),            // 75: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),       // 76: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),            // 77: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),            // 78: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),        // 79: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),          // 80: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),      // 81: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),              // 82: kvraft.v1.ReceiveEvent.Closed
-	(*PushEntry_Alert)(nil),                  // 83: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),            // 84: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 85: google.protobuf.Duration
-	(*RequestId)(nil),                        // 86: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                   // 87: kvraft.v1.ResponseHeader
-	(Consistency)(0),                         // 88: kvraft.v1.Consistency
+	(*Unread)(nil),                           // 28: kvraft.v1.Unread
+	(*PullMessagesRequest)(nil),              // 29: kvraft.v1.PullMessagesRequest
+	(*PullMessagesResponse)(nil),             // 30: kvraft.v1.PullMessagesResponse
+	(*AcknowledgeMessagesRequest)(nil),       // 31: kvraft.v1.AcknowledgeMessagesRequest
+	(*AcknowledgeMessagesResponse)(nil),      // 32: kvraft.v1.AcknowledgeMessagesResponse
+	(*Queue)(nil),                            // 33: kvraft.v1.Queue
+	(*GetQueueRequest)(nil),                  // 34: kvraft.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),                 // 35: kvraft.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),                // 36: kvraft.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),               // 37: kvraft.v1.ListQueuesResponse
+	(*PurgeQueueRequest)(nil),                // 38: kvraft.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),               // 39: kvraft.v1.PurgeQueueResponse
+	(*DeadLetter)(nil),                       // 40: kvraft.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),           // 41: kvraft.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),          // 42: kvraft.v1.ListDeadLettersResponse
+	(*RedriveDeadLettersRequest)(nil),        // 43: kvraft.v1.RedriveDeadLettersRequest
+	(*RedriveDeadLettersResponse)(nil),       // 44: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersRequest)(nil),         // 45: kvraft.v1.DeleteDeadLettersRequest
+	(*DeleteDeadLettersResponse)(nil),        // 46: kvraft.v1.DeleteDeadLettersResponse
+	(*MarkReadRequest)(nil),                  // 47: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),                 // 48: kvraft.v1.MarkReadResponse
+	(*PushToken)(nil),                        // 49: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),              // 50: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),             // 51: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),           // 52: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),          // 53: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                        // 54: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),          // 55: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),         // 56: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                       // 57: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),    // 58: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),   // 59: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                            // 60: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),               // 61: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),              // 62: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),              // 63: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),             // 64: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),              // 65: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),             // 66: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),            // 67: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),           // 68: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),               // 69: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),              // 70: kvraft.v1.ForgetMediaResponse
+	(*MessageEvent_Target)(nil),              // 71: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                // 72: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Membership)(nil),          // 73: kvraft.v1.MessageEvent.Membership
+	(*BatchSendMessagesResponse_Result)(nil), // 74: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                      // 75: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),            // 76: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),       // 77: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),            // 78: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),            // 79: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),        // 80: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),          // 81: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),      // 82: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),              // 83: kvraft.v1.ReceiveEvent.Closed
+	(*PushEntry_Alert)(nil),                  // 84: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),            // 85: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 86: google.protobuf.Duration
+	(*RequestId)(nil),                        // 87: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                   // 88: kvraft.v1.ResponseHeader
+	(Consistency)(0),                         // 89: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
 	7,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	84,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	85,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
 	9,   // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	84,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	70,  // 5: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	70,  // 6: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	71,  // 7: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	72,  // 8: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	84,  // 9: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	85,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	71,  // 5: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	71,  // 6: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	72,  // 7: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	73,  // 8: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	85,  // 9: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
 	8,   // 10: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	84,  // 11: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	85,  // 12: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	84,  // 13: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	85,  // 11: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	86,  // 12: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	85,  // 13: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
 	2,   // 14: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	86,  // 15: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	87,  // 15: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
 	10,  // 16: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	87,  // 17: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	84,  // 18: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	88,  // 17: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	85,  // 18: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
 	3,   // 19: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
 	12,  // 20: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
 	13,  // 21: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	86,  // 22: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 23: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	73,  // 24: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	74,  // 25: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	87,  // 22: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 23: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	74,  // 24: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	75,  // 25: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
 	10,  // 26: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	86,  // 27: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 28: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	84,  // 29: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	86,  // 30: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 31: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	87,  // 27: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 28: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	85,  // 29: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	87,  // 30: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 31: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
 	23,  // 32: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	75,  // 33: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	76,  // 34: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	77,  // 35: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	85,  // 36: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	76,  // 33: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	77,  // 34: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	78,  // 35: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	86,  // 36: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
 	26,  // 37: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	78,  // 38: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	79,  // 38: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
 	27,  // 39: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	79,  // 40: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	80,  // 41: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	82,  // 42: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	81,  // 43: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	80,  // 40: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	81,  // 41: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	83,  // 42: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	82,  // 43: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
 	8,   // 44: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	84,  // 45: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	84,  // 46: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	85,  // 47: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	87,  // 48: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27,  // 49: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	24,  // 50: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	86,  // 51: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 52: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	88,  // 53: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	87,  // 54: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	32,  // 55: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	88,  // 56: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	87,  // 57: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	32,  // 58: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	86,  // 59: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 60: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	8,   // 61: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	84,  // 62: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	88,  // 63: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	87,  // 64: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	39,  // 65: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	86,  // 66: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 67: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	86,  // 68: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 69: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	86,  // 70: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 71: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	48,  // 72: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	86,  // 73: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 74: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	86,  // 75: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 76: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	48,  // 77: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	84,  // 78: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	83,  // 79: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	85,  // 80: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	85,  // 81: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	86,  // 82: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 83: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	53,  // 84: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	4,   // 85: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	85,  // 86: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	56,  // 87: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	86,  // 88: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 89: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	7,   // 90: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	84,  // 91: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	84,  // 92: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	86,  // 93: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	87,  // 94: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	59,  // 95: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	6,   // 96: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	59,  // 97: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	1,   // 98: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	5,   // 99: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	14,  // 100: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	17,  // 101: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	24,  // 102: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 103: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	13,  // 104: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	15,  // 105: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	18,  // 106: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	20,  // 107: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	22,  // 108: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	28,  // 109: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	30,  // 110: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	33,  // 111: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	35,  // 112: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	37,  // 113: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	40,  // 114: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	42,  // 115: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	44,  // 116: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	14,  // 117: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	16,  // 118: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	19,  // 119: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	21,  // 120: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	25,  // 121: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	29,  // 122: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	31,  // 123: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	34,  // 124: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	36,  // 125: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	38,  // 126: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	41,  // 127: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	43,  // 128: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	45,  // 129: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	117, // [117:130] is the sub-list for method output_type
-	104, // [104:117] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	85,  // 45: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	85,  // 46: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	28,  // 47: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
+	86,  // 48: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	88,  // 49: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27,  // 50: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	24,  // 51: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	87,  // 52: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 53: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	89,  // 54: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	88,  // 55: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33,  // 56: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	89,  // 57: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	88,  // 58: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33,  // 59: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	87,  // 60: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 61: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	8,   // 62: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	85,  // 63: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	89,  // 64: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	88,  // 65: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	40,  // 66: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	87,  // 67: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 68: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	87,  // 69: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 70: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	87,  // 71: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 72: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	49,  // 73: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	87,  // 74: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 75: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	87,  // 76: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 77: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	49,  // 78: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	85,  // 79: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	84,  // 80: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	86,  // 81: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	86,  // 82: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	87,  // 83: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 84: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	54,  // 85: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	4,   // 86: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	86,  // 87: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	57,  // 88: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	87,  // 89: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 90: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	7,   // 91: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	85,  // 92: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	85,  // 93: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	87,  // 94: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	88,  // 95: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	60,  // 96: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	6,   // 97: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	60,  // 98: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	1,   // 99: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	5,   // 100: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	14,  // 101: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	17,  // 102: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	24,  // 103: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	0,   // 104: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	13,  // 105: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	15,  // 106: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	18,  // 107: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	20,  // 108: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	22,  // 109: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	29,  // 110: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	31,  // 111: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	34,  // 112: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	36,  // 113: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	38,  // 114: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	41,  // 115: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	43,  // 116: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	45,  // 117: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	14,  // 118: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	16,  // 119: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	19,  // 120: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	21,  // 121: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	25,  // 122: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	30,  // 123: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	32,  // 124: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	35,  // 125: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	37,  // 126: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	39,  // 127: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	42,  // 128: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	44,  // 129: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	46,  // 130: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	118, // [118:131] is the sub-list for method output_type
+	105, // [105:118] is the sub-list for method input_type
+	105, // [105:105] is the sub-list for extension type_name
+	105, // [105:105] is the sub-list for extension extendee
+	0,   // [0:105] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -7182,11 +7255,11 @@ func file_kvraft_v1_message_proto_init() {
 		(*ReceiveEvent_Closed_)(nil),
 		(*ReceiveEvent_CommandRefused_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[39].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[40].OneofWrappers = []any{
 		(*MarkReadRequest_PeerId)(nil),
 		(*MarkReadRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[66].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[67].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -7196,7 +7269,7 @@ func file_kvraft_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   77,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

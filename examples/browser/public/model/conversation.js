@@ -12,6 +12,7 @@ export class Conversation {
   #id;
   #pageToken = "";
   #readRevision = 0n;
+  #updates = 0;
   timeline = new Timeline();
   unreadCount = 0;
   readMarkers = new Map(); // user ID -> the last revision that they have read
@@ -42,17 +43,23 @@ export class Conversation {
     if (BigInt(readRevision) < this.#readRevision) return; // overtaken by a MarkRead
     this.#readRevision = BigInt(readRevision);
     this.unreadCount = Number(unreadCount);
+    this.#updates++;
   }
 
-  refresh = coalesced(async () => {
+  refresh = coalesced(() => this.#fetch({ omitReadMarkers: true }));
+
+  // Read receipts keep the markers current afterwards, so this is needed only when the conversation is opened.
+  loadMarkers = coalesced(() => this.#fetch({}));
+
+  async #fetch(options) {
     const found = await this.#app.gateway
-      .call("GET /v1/users/{userId}/conversation", this.#id)
+      .call("GET /v1/users/{userId}/conversation", { ...this.#id, ...options })
       .catch(ignoring("CONVERSATION_NOT_FOUND"));
     if (!found) return;
     this.update(found.conversation);
     for (const { userId, readRevision } of found.readMarkers) this.#advanceMarker(userId, readRevision);
     this.#app.changed();
-  });
+  }
 
   // Loads the newest page, and with each further call an earlier one.
   loadEarlier = coalesced(async () => {
@@ -74,10 +81,11 @@ export class Conversation {
     if (!this.isLoaded || !(newest?.revision > this.#readRevision)) return;
     this.#readRevision = newest.revision;
     const fields = { ...this.#id, deviceId: this.#app.deviceId, throughRevision: String(newest.revision) };
+    const updates = this.#updates;
     const marked = await this.#app.gateway
       .call("POST /v1/users/{userId}/history:markRead", fields)
       .catch(ignoring("CONVERSATION_NOT_FOUND"));
-    this.unreadCount = Number(marked?.unreadCount ?? 0);
+    if (updates === this.#updates) this.unreadCount = Number(marked?.unreadCount ?? 0);
     this.#app.changed();
   });
 
@@ -92,7 +100,9 @@ export class Conversation {
       this.setTyping(senderId, false);
     }
     if (event.membership) this.#app.run(this.group.refresh());
-    this.#app.run(this.refresh());
+    if (!delivery.unread) return this.#app.run(this.refresh());
+    this.update({ unreadCount: delivery.unread.count, readRevision: delivery.unread.readRevision });
+    this.#app.changed();
   }
 
   setTyping(userId, isTyping) {

@@ -62,7 +62,7 @@ export class Messenger extends EventTarget {
   open(conversation) {
     this.current = conversation;
     if (conversation && !conversation.isLoaded) {
-      this.run(Promise.all([conversation.loadEarlier(), conversation.refresh()]));
+      this.run(Promise.all([conversation.loadEarlier(), conversation.loadMarkers()]));
     }
     this.changed();
   }

@@ -60,7 +60,7 @@ class UserCheck:
                 self._prekeys(name, row)
             case b"q":
                 self._queue_row(name, row)
-            case b"a" | b"h" | b"t":
+            case b"a" | b"h" | b"t" | b"u":
                 self._history.row(rest, row)
             case b"n":
                 push_check.check_token(self._report, self._user_id, name.decode(), row)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD, shard_of
-from kvraft.machine.shards import SEQUENCE_FLOOR, SERVED, first_slot, is_moving, of_row, served
+from kvraft.machine.shards import SEQUENCE_FLOOR, SERVED, TABLE, first_slot, is_moving, of_row, served
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
 
-__all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "of_row", "served", "serves", "slots_of"]
+__all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "is_served", "of_row", "served", "serves", "slots_of"]
 
 ALL_SHARDS = range(SHARDS)
 
@@ -14,6 +15,12 @@ ALL_SHARDS = range(SHARDS)
 def serves(space: UserSpace, owner_id: str) -> bool:
     """Returns whether the rows of a user or group are in this cell."""
     return space.shards is None or space.shards[shard_of(owner_id)] in SERVED
+
+
+def is_served(state: StateReader, owner_id: str) -> bool:
+    """Like `serves`, outside a command."""
+    table = state.get(TABLE)
+    return table is None or table[shard_of(owner_id)] in SERVED
 
 
 def slots_of(shards: range) -> range:

@@ -1,5 +1,7 @@
 cimport cython
 
+from kvraft.machine.protowire cimport Reader, Writer
+from kvraft.machine.users.history cimport history_rows, unread
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_entry, decode_thread
 
 @cython.final
@@ -13,9 +15,15 @@ cdef class Conversation:
     @cython.locals(view=Thread, found=Entry)
     cpdef Entry last_entry(self, after, through)
     cpdef unread_count(self)
+    @cython.locals(view=Thread)
+    cdef tuple _count_unread(self, rows_max)
     @cython.locals(view=Thread, last=Entry)
     cpdef Entry read_through(self, revision)
 
 @cython.locals(view=Thread, log=Thread, log_place=Place)
 cpdef Conversation find(state, Place place)
+@cython.locals(reader=Reader, writer=Writer, place=Place, conversation=Conversation)
+cpdef bytes encoded_unread(state, str user_id, bytes message)
+@cython.locals(view=Thread, log=Thread)
+cdef Conversation _without_log(state, Place place)
 cpdef Entry find_entry(state, Place log, revision)

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 
-from kvraft.machine.users.core import keys
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.protowire import Reader, Writer
+from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.history import history_rows, unread
 from kvraft.machine.users.history.history_rows import (
     ENTRY,
     MARKER,
@@ -25,6 +26,8 @@ from kvraft.v1 import history_pb2
 
 SKIPPED_MAX = 1_000
 """Spans, and deleted messages or events, that an unread count examines. Older ones are not accounted for."""
+_DELIVERY_ROWS_MAX = 16
+"""The same for a delivery, which has no count if that is not enough."""
 
 
 @dataclass
@@ -80,20 +83,29 @@ class Conversation:
 
     def unread_count(self) -> int:
         """Returns the number of visible messages after the user's read marker and own last message."""
-        seen = max(self.view.seen_number, self.log.floor_number)
-        if self.view.last_number <= seen:
-            return 0
-        count, skipped_left = 0, SKIPPED_MAX
-        spans = self._spans(self.log.floor_revision(), self.view.last_revision, reverse=True)
-        for span in islice(spans, SKIPPED_MAX):
+        return self._count_unread(SKIPPED_MAX)[0]
+
+    def _count_unread(self, rows_max: int) -> tuple[int, bool]:
+        """Examines up to `rows_max` spans, and as many entries that do not count. Also returns whether that
+        was enough."""
+        view, seen = self.view, max(self.view.seen_number, self.log.floor_number)
+        if view.unread or view.last_number <= seen:
+            return view.unread, True
+        messages_from = self.log.messages_from
+        if seen >= view.after_number and 0 < messages_from <= seen + 1:
+            return view.last_number - seen, True
+        count, spans_left, skipped_left = 0, rows_max, rows_max
+        spans = self._spans(self.log.floor_revision(), view.last_revision, reverse=True)
+        for span in islice(spans, rows_max):
             if span.last_number <= seen:
                 break
-            first = max(seen, span.after_number)
-            rows = self.state.scan(*self.log_place.between(SILENT, first, span.last_number))
-            skipped = len(list(islice(rows, skipped_left)))
-            skipped_left -= skipped
+            first, skipped = max(seen, span.after_number), 0
+            if not 0 < messages_from <= first + 1:
+                rows = self.state.scan(*self.log_place.between(SILENT, first, span.last_number))
+                skipped = len(list(islice(rows, skipped_left)))
+            spans_left, skipped_left = spans_left - 1, skipped_left - skipped
             count += span.last_number - first - skipped
-        return count
+        return count, spans_left > 0 and skipped_left > 0
 
     def read_through(self, revision: int) -> Entry | None:
         """Moves the marker of `view`, in memory, to the last entry up to a revision. Returns that entry, or
@@ -101,13 +113,14 @@ class Conversation:
         view = self.view
         last = self.last_entry(view.read_revision, revision)
         if last is not None:
+            view.unread -= unread.through(self.state, self.place, view, last.number)
             view.read_revision, view.seen_number = last.revision, max(view.seen_number, last.number)
         return last
 
-    def markers(self) -> Iterator[tuple[str, int]]:
-        """Yields the user ID and revision of each read marker in the log."""
+    def markers(self, after_id: str = "") -> Iterator[tuple[str, int]]:
+        """Yields the user ID and revision of each read marker in the log, in ID order after `after_id`."""
         start, end = self.log_place.all(MARKER)
-        for row_key, row in self.state.scan(start, end):
+        for row_key, row in self.state.scan(self.log_place.marker(after_id) + b"\0", end):
             yield keys.last_part(row_key, start), int.from_bytes(row)
 
     def summary(self) -> history_pb2.Conversation:
@@ -140,6 +153,43 @@ def find(state: StateReader, place: Place) -> Conversation | None:
     return Conversation(state, place, view, log_place, log)
 
 
+def encoded_unread(state: StateReader, user_id: str, message: bytes) -> bytes:
+    """Returns the encoded field `Delivery.unread` for an encoded message in a user's queue. It is empty if
+    the conversation has no history, or cannot be counted from a few rows of this cell."""
+    reader = Reader(message)
+    reader.data(1)  # message_id
+    sender_id = reader.text(2)
+    reader.data(3)  # sender_device_id
+    recipient_id = reader.text(4)
+    group_id = reader.text(5)
+    place = history_rows.view_of(user_id, recipient_id if sender_id == user_id else sender_id, group_id)
+    is_local = not group_id or placement.is_served(state, group_id)
+    conversation = find(state, place) if is_local else _without_log(state, place)
+    if conversation is None:
+        return b""
+    count, is_exact = conversation._count_unread(_DELIVERY_ROWS_MAX)
+    if not is_exact:
+        return b""
+    writer = Writer()
+    start = writer.begin(8)
+    writer.integer(1, count)
+    writer.integer(2, conversation.view.read_revision)
+    writer.end(start)
+    return writer.take()
+
+
+def _without_log(state: StateReader, place: Place) -> Conversation | None:
+    """Returns a group conversation, if its view is enough to count the unread messages."""
+    row = state.get(place.thread())
+    if row is None:
+        return None
+    view, log = decode_thread(row), Thread()
+    log.messages_from = view.messages_from
+    first_unread = view.seen_number + 1
+    is_known = view.last_number < first_unread or 0 < view.messages_from <= first_unread
+    return Conversation(state, place, view, place.log(), log) if is_known else None
+
+
 def find_entry(state: StateReader, log: Place, revision: int) -> Entry | None:
     """Returns an entry of a log, whoever can see it."""
     row_key = log.key(ENTRY, revision)
@@ -153,6 +203,20 @@ def by_activity(state: StateReader, user_id: str, before: bytes = b"") -> Iterat
     for row_key, _ in state.scan(start, start + before if before else end, reverse=True):
         position = row_key[len(start) :]
         yield position, Place(keys.user_key(user_id), position[8:])
+
+
+def without_stored_counts(
+    state: StateReader, user_id: str, first: bytes, uncounted: bytes
+) -> Iterator[tuple[Place, Thread]]:
+    """Yields a user's views from the name `first` on that `unread.find` does not cover: groups, and then
+    direct conversations from the name `uncounted` on."""
+    start, end = keys.of_user_range(user_id, history_rows.THREAD)
+    ranges = [(start + first, start + history_rows.DIRECT)]
+    if uncounted:
+        ranges.append((start + max(first, uncounted), end))
+    for bounds in ranges:
+        for row_key, row in state.scan(*bounds):
+            yield history_rows.place_of(row_key), decode_thread(row)
 
 
 def shown(entry: Entry) -> history_pb2.HistoryEntry:

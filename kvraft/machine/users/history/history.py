@@ -12,7 +12,7 @@ from kvraft.machine import features
 from kvraft.machine.users.core import effects, keys, previews, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import retention
+from kvraft.machine.users.history import retention, unread
 from kvraft.machine.users.history.history_rows import (
     ENTRY,
     EVENT,
@@ -20,6 +20,7 @@ from kvraft.machine.users.history.history_rows import (
     SILENT,
     SPAN,
     TIMER,
+    Entry,
     Place,
     Thread,
     current_span,
@@ -39,6 +40,7 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     user = space.get(place.owner)
     if user is None:
         return
+    unread.catch_up(space, place.owner)
     row_key = place.thread()
     previous = space.get(row_key)
     thread = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
@@ -49,7 +51,10 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     number = _append(space, place, thread, retention.of_user(user), MESSAGE, effect)
     if is_own:
         is_shifted = thread.seen_number >= number and thread.last_number > last_number
+        unread.add(space, place, thread, -unread.through(space.state, place, thread, number))
         thread.seen_number = max(number, thread.seen_number + is_shifted)
+    else:
+        unread.add(space, place, thread, thread.last_number - last_number)
     space.put(row_key, thread.encode(), previous)
 
 
@@ -67,6 +72,9 @@ def add_to_group(space: UserSpace, effect: Effect) -> None:
     log = Thread() if previous is None else decode_thread(previous)
     order.log_number = _append(space, place, log, retention.of_group(space.state, group_id), kind, effect)
     order.log_floor_revision = log.floor_revision()
+    if space.level >= features.UNREAD_COUNTS:
+        log.messages_from = log.last_number + 1 if kind == EVENT else log.messages_from or log.last_number
+        order.log_messages_from = max(log.messages_from, log.floor_number + 1)
     space.put(place.thread(), log.encode(), previous)
 
 
@@ -88,9 +96,34 @@ def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: boo
         space.put(place.key(SPAN, view.last_revision), current_span(view).encode(), None)
         view.after_number, view.after_revision = before, log.last_revision - 1
     view.last_number, view.last_revision = log.last_number, log.last_revision
+    if space.level >= features.UNREAD_COUNTS:
+        view.messages_from = log.messages_from
     if is_own or log.last_revision <= view.read_revision:  # the user may have read its preview
         view.seen_number = log.last_number
     space.put(place.thread(), view.encode(), previous)
+
+
+def note_deletion(space: UserSpace, place: Place, entry: Entry) -> None:
+    """Updates the counts of a log before one of its messages is deleted for everyone."""
+    previous = space.get(place.thread())
+    log = decode_thread(previous or b"")
+    if unread.is_counted(log, entry):
+        unread.add(space, place, log, -1)
+    elif 0 < log.messages_from <= entry.number:
+        log.messages_from = entry.number + 1
+    else:
+        return
+    space.put(place.thread(), log.encode(), previous)
+
+
+def note_deletion_in_view(space: UserSpace, user_id: str, group_id: str, revision: int) -> None:
+    """Records in a member's view that a message, which may be unread, has been deleted for everyone."""
+    row_key = group_view(user_id, group_id).thread()
+    previous = space.get(row_key)
+    view = decode_thread(previous or b"")
+    if revision > view.read_revision and 0 < view.messages_from <= view.last_number:
+        view.messages_from = view.last_number + 1
+        space.put(row_key, view.encode(), previous)
 
 
 def _new_view(space: UserSpace, user_id: str, place: Place) -> Thread:

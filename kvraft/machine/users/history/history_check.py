@@ -10,7 +10,7 @@ from kvraft.machine.users.core.invariants import (
     UNREADABLE_ROW,
     Report,
 )
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history import history_rows, unread
 from kvraft.machine.users.history.history_rows import ENTRY, GROUP, MARKER, SILENT, SPAN, Place, Thread
 from kvraft.v1 import message_pb2
 
@@ -33,6 +33,8 @@ class HistoryCheck:
         self._last_number = self._unnumbered = 0
         self._silent = 0
         """Entries that need a SILENT row, less the rows seen."""
+        self._unread = 0
+        """The stored counts of the threads so far."""
 
     def row(self, rest: bytes, row: bytes) -> None:
         """Checks a row whose key continues with `rest` after the owner's prefix."""
@@ -49,6 +51,9 @@ class HistoryCheck:
             self._thread_row(Place(self._owner, name), tail[:1], self._owner + rest, row)
         elif tag == history_rows.THREAD:
             self._head(Place(self._owner, name), history_rows.decode_thread(row))
+        elif rest == history_rows.UNREAD:
+            total = unread.find(self._report.state, self._owner)[0]
+            self._report.compare(self.subject, "the unread total", total, self._unread)
         else:
             self._report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
@@ -66,6 +71,13 @@ class HistoryCheck:
             self._found(MISPLACED_INDEX, place, "has no retention timer")
         if place.name and state.get(place.activity(thread.listed_revision())) is None:
             self._found(MISPLACED_INDEX, place, "is missing from the conversation list")
+        if place.name.startswith(history_rows.DIRECT):
+            self._unread += thread.unread
+            uncounted, actual = unread.find(state, self._owner)[1], 0
+            if not uncounted or place.name < uncounted:
+                actual = unread.count(state, place, thread.unread_after(), thread.last_number)
+            if thread.unread != actual:
+                self._found(COUNTER_LAW, place, f"stores {thread.unread} unread messages instead of {actual}")
         if not place.name.startswith(GROUP):
             last_key = place.key(ENTRY, thread.last_revision)
             last = state.get(last_key)
@@ -97,6 +109,8 @@ class HistoryCheck:
         log = self._thread
         if log is None:
             return
+        if entry.kind != history_rows.MESSAGE and 0 < log.messages_from <= entry.number:
+            self._found(COUNTER_LAW, place, f"counts the entry at revision {entry.revision} as a message")
         if not log.trimmed_revision < entry.revision <= log.last_revision:
             self._found(COUNTER_LAW, place, f"has an entry at revision {entry.revision}, outside its range")
         elif (

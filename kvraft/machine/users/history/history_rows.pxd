@@ -6,9 +6,11 @@ cdef Py_ssize_t _ENTRY_BYTES, _THREAD_BYTES
 cdef class Thread:
     cdef public object last_number, last_revision, due_ms, trimmed_revision, seen_number, read_revision
     cdef public object floor_number, cleared_revision, after_number, after_revision, active_revision, unnumbered
+    cdef public object unread, messages_from
 
     cpdef listed_revision(self)
     cpdef floor_revision(self)
+    cpdef unread_after(self)
     cpdef bytes encode(self)
 
 cpdef Thread decode_thread(bytes row)

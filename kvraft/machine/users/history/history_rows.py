@@ -11,6 +11,7 @@ one `Thread` row is both its log and its view. A group has one log, and each mem
                                     r <user>        another participant's read marker
                                     s <revision>    an earlier `Span` of a view, by its last entry
                                     x <number>      an entry that never counts as unread
+    04 <S> 01 <user> 00 u                       the sum of their stored unread counts (`unread`)
     04 <S> 07 <group> 00 t, h 00                the same for the log of a group, with an empty name
 """
 
@@ -25,7 +26,7 @@ from kvraft.machine.users.core import keys
 
 TIMER = b"h"
 DIRECT, GROUP = b"u", b"g"
-ACTIVITY, THREAD, ROWS = b"a", b"t", b"h"
+ACTIVITY, THREAD, ROWS, UNREAD = b"a", b"t", b"h", b"u"
 ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
 
 MESSAGE, EVENT, DELETED = range(3)
@@ -33,7 +34,7 @@ MESSAGE, EVENT, DELETED = range(3)
 _UNNUMBERED = 0x80
 
 # Little-endian, with the fields that are usually 0 last: trailing zeros are omitted.
-_THREAD = struct.Struct("<12Q")
+_THREAD = struct.Struct("<14Q")
 _THREAD_BYTES = _THREAD.size
 _ENTRY = struct.Struct("<QQB")
 _ENTRY_BYTES = _ENTRY.size
@@ -66,6 +67,11 @@ class Thread:
     """View: its position in the conversation list, if its last entry came from another shard."""
     unnumbered: int = 0
     """Log: how many of its entries are not `Entry.is_numbered`."""
+    unread: int = 0
+    """Direct conversation: its unread count, or 0 if it is not counted yet (`unread`)."""
+    messages_from: int = 0
+    """Group: every entry from this number on is a message, so they can be counted without reading them. 0 if
+    unknown. A view has the value of the log as of its last entry."""
 
     def listed_revision(self) -> int:
         """Returns the position of a view in the conversation list."""
@@ -74,6 +80,10 @@ class Thread:
     def floor_revision(self) -> int:
         """Returns the revision up to which the entries of a log are no longer visible."""
         return max(self.trimmed_revision, self.cleared_revision)
+
+    def unread_after(self) -> int:
+        """Returns the number after which the messages of a direct conversation are unread."""
+        return max(self.seen_number, self.floor_number)
 
     def encode(self) -> bytes:
         """Returns the row."""
@@ -90,15 +100,19 @@ class Thread:
             self.after_revision,
             self.active_revision,
             self.unnumbered,
+            self.unread,
+            self.messages_from,
         ).rstrip(b"\0")
 
 
 def decode_thread(row: bytes) -> Thread:
     """Decodes a row. Raises struct.error."""
-    last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late = _THREAD.unpack(
-        row.ljust(_THREAD_BYTES, b"\0")
+    last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain = (
+        _THREAD.unpack(row.ljust(_THREAD_BYTES, b"\0"))
     )
-    return Thread(last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late)
+    return Thread(
+        last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain
+    )
 
 
 class Span(NamedTuple):

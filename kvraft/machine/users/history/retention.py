@@ -16,7 +16,7 @@ from kvraft.machine import work
 from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history import history_rows, unread
 from kvraft.machine.users.history.history_rows import (
     ENTRY,
     GROUP,
@@ -80,6 +80,8 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
         space.delete(row_key, row)
         if entry.kind != MESSAGE and entry.is_numbered:
             space.delete(place.key(SILENT, entry.number), keys.NO_ROW)
+        if unread.is_counted(log, entry):
+            unread.add(space, place, log, -1)
         log.trimmed_revision, log.floor_number = entry.revision, max(log.floor_number, entry.number)
     return due_ms
 

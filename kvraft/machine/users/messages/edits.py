@@ -22,7 +22,7 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.history import conversations, history, history_rows
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.media import media_shares
 from kvraft.machine.users.messages import deduplication, device_payloads
@@ -162,6 +162,10 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     named = ((row.key.decode().partition("\0"), row.value) for row in effect.body.payloads)
     payloads = {(user_id, device_id): payload for (user_id, _, device_id), payload in named}
     sender_id, target = event.sender_id, _target_of(event)
+    if event.group_id and event.event.HasField("deleted"):
+        for user_id in user_ids:
+            history.note_deletion_in_view(space, user_id, event.group_id, target.revision)
+            yield 0
     user_ids = [each for each in user_ids if not blocks.rejects(space.state, each, event)]
     for user_id in () if event.group_id else user_ids:
         peer_id = event.user_id if user_id == sender_id else sender_id
@@ -225,6 +229,7 @@ def _change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> N
         message.edit_time.CopyFrom(event.edit_time)
     else:
         kind = history_rows.DELETED
+        history.note_deletion(space, log, entry)
         for field, _ in message.ListFields():
             if field.name not in _KEPT_WHEN_DELETED:
                 message.ClearField(field.name)

@@ -18,7 +18,7 @@ from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Entry, Place, Thread
 from kvraft.machine.users.queues import collapse_keys
@@ -57,7 +57,7 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     if conversation is None and not previewed:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
     view = _waiting_view(space, user_id, place) if conversation is None else conversation.view
-    before, seen_before = view.read_revision, view.seen_number
+    before, seen_before, unread_before = view.read_revision, view.seen_number, view.unread
     response, last = history_pb2.MarkReadResponse(), None
     if conversation is not None:
         last = conversation.read_through(request.through_revision)
@@ -74,7 +74,10 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
         marker_key = previews.marker_key(user_id, place.name)
         space.put(marker_key, view.read_revision.to_bytes(8), space.get(marker_key))
     else:
+        change, view.unread = view.unread - unread_before, unread_before
+        unread.add(space, place, view, change)
         space.put(place.thread(), view.encode(), row)
+        unread.catch_up(space, place.owner)
     if group_id:
         before = max(
             before, previewed[0].effect.revision - 1 if conversation is None else view.after_revision

@@ -8,5 +8,6 @@ from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_q
 cpdef size_of(Outgoing message)
 cpdef QueueRow find_by_key(state, bytes queue)
 cpdef tuple first_from(state, bytes queue, seq, next_seq)
+cpdef bytes encoded_message(state, EntryRow entry)
 @cython.locals(writer=Writer)
-cpdef bytes encoded_delivery(state, QueueRow row, seq, EntryRow entry, bint redelivered)
+cpdef bytes encoded_delivery(QueueRow row, seq, EntryRow entry, bytes message, bint redelivered)

@@ -106,6 +106,11 @@ def message_of(state: StateReader, entry: EntryRow) -> message_pb2.Message:
     return message_pb2.Message.FromString(entry.message)
 
 
+def encoded_message(state: StateReader, entry: EntryRow) -> bytes:
+    """Like `message_of`, without decoding."""
+    return bodies.read_encoded(state, entry.body_owner, entry.body_id) if entry.body_id else entry.message
+
+
 def delivery(row: QueueRow, queued: QueuedMessage, *, redelivered: bool = False) -> message_pb2.Delivery:
     """Returns the `Delivery` of a message. It is marked as redelivered if `redelivered` is set or an earlier
     attempt failed."""
@@ -123,11 +128,8 @@ def delivery(row: QueueRow, queued: QueuedMessage, *, redelivered: bool = False)
     return delivered
 
 
-def encoded_delivery(
-    state: StateReader, row: QueueRow, seq: int, entry: EntryRow, redelivered: bool
-) -> bytes:
-    """Returns the encoding of `delivery` without parsing the stored message."""
-    message = bodies.read_encoded(state, entry.body_owner, entry.body_id) if entry.body_id else entry.message
+def encoded_delivery(row: QueueRow, seq: int, entry: EntryRow, message: bytes, redelivered: bool) -> bytes:
+    """Returns the encoding of `delivery` without parsing `message`, the entry's `encoded_message`."""
     failures = row.attempts if seq == row.suspect_seq else 0
     writer = Writer()
     writer.integer(1, seq)
