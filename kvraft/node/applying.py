@@ -147,12 +147,14 @@ class Applying:
         """What is written is read again."""
         if self._before is not None:
             self._replica.state = self._replica.store
+            self._replica.watches.revocations += 1  # those that were published while the state was hidden
             self._before.close()
             self._before = None
 
     def _publish(self) -> None:
         """Tells what was changed to those who wait for it."""
         replica, machine = self._replica, self._replica.machine
+        replica.watches.revocations += machine.touched.revocations
         replica.store.history.record(machine.changes, machine.clock_ms)
         replica.watches.publish(machine.changes, machine.revision)
         replica.watches.presence.publish(machine.touched)

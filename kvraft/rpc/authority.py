@@ -70,6 +70,7 @@ class Authority:
         """By principal."""
         self._revision = 0
         """At which rights had changed last."""
+        self._auth_changes = 0
         self._anonymous = Caller(rights_revision=1)
         self._jwts: JwtCache | None = None
         """Created for the first JWT, because it imports the cryptography libraries."""
@@ -123,11 +124,17 @@ class Authority:
         self._accept(call)
 
     def _accept(self, call: Call) -> None:
-        call.checked_revision = self._node.revision
+        call.checked_revision, call.checked_version = self._node.revision, self._version()
         if call.judgement is not None:
             call.caller = call.judgement.caller
         elif self._node.feature_level >= features.DURABLE_REVOCATION:
             call.caller = self._anonymous
+
+    def _version(self) -> int:
+        """Returns a number that changes whenever credentials may have become invalid, except by expiry."""
+        if self._node.feature_level < features.DURABLE_REVOCATION:
+            return -1 - self._node.revision  # revocations are only in the users' rows
+        return self._auth_changes + self._node.watches.revocations
 
     def _is_throttled(self, credentials: Credentials) -> bool:
         """Failures are counted per token, because behind a gateway all users share a host and connection."""
@@ -203,6 +210,9 @@ class Authority:
         if call.checked_revision == self._node.revision and (before is None or not self._has_expired(before)):
             return None
         self._refresh()
+        if call.checked_version == self._version() and before is not None and not self._has_expired(before):
+            call.checked_revision = self._node.revision
+            return None
         if self.is_enabled:
             current = self._current(call)
             if isinstance(current, Refused):
@@ -270,6 +280,7 @@ class Authority:
         row = self._node.state.get(keys.AUTH)
         if row != self._row:
             self._row = row
+            self._auth_changes += 1
             found = row_pb2.AuthRow() if row is None else row_pb2.AuthRow.FromString(row)
             self.is_enabled, self._revision = found.enabled, found.revision
             self._known.clear()

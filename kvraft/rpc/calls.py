@@ -147,6 +147,7 @@ class Call:
         "_held_bytes",
         "caller",
         "checked_revision",
+        "checked_version",
         "connection",
         "context",
         "credentials",
@@ -187,7 +188,7 @@ class Call:
         self.latest: LatestCredentials | None = None
         self.recheck: Callable[[Call], Refused | None] | None = None
         """Returns why the call may not continue (`kvraft.rpc.authority`)."""
-        self.checked_revision = 0
+        self.checked_revision = self.checked_version = 0
         self.lapse: Refused | None = None
         """The first refusal from `recheck`, which is final."""
 

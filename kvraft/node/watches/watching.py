@@ -139,6 +139,8 @@ class WatchHub:
         self.share = Share(NODE_WATCHES_MAX)
         """Of ranges that are watched."""
         self.presence = PresenceSubscriptions()
+        self.revocations = 0
+        """Grows whenever the state may have revoked tokens of end users."""
         self._live = WatchedKeys[Watch]()
         self._passing = WatchedKeys[Watch]()
         self._cursor = 0
@@ -200,6 +202,7 @@ class WatchHub:
             self._leave(watch)
             watch.position = position
         self._state, self.revision = state, revision
+        self.revocations += 1
         self.presence.mark_all()
         for watch in watches:
             if watch.position < state.history.oldest_revision:

@@ -76,7 +76,8 @@ class DeviceCall(Call):
         if new.caller.name != self.caller.name:
             raise RequestError.of(Reason.FORBIDDEN, "the new token is for another caller")
         self.context, self.credentials, self.judgement = new.context, new.credentials, new.judgement
-        self.caller, self.checked_revision = new.caller, new.checked_revision
+        self.caller = new.caller
+        self.checked_revision, self.checked_version = new.checked_revision, new.checked_version
 
     def lapse_error(self) -> RequestError:
         """A gateway resumes a connection whose permissions have changed, and closes any other."""

@@ -272,6 +272,7 @@ class FakeNode:
         groups = [group for group in machine.apply(batch.SerializeToString(), 1) if group is not None]
         self.state.history.record(machine.changes, machine.clock_ms)
         self.watches.publish(machine.changes, machine.revision)
+        self.watches.revocations += machine.touched.revocations
         self.watches.presence.publish(machine.touched)
         self.deliveries.publish(machine.touched)
         self.queue_waiters.wake(machine.touched.queues)

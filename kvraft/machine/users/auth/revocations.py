@@ -148,7 +148,7 @@ def _merged(
 
 
 def _store(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
-    space.touched.cells = space.shards is not None
+    space.touched.cells, space.touched.revocations = space.shards is not None, True
     previous, row = space.get(keys.REVOCATION + user), new.SerializeToString(deterministic=True)
     if previous is not None:
         space.delete(_index_key(row_pb2.RevocationRow.FromString(previous).write_time_ms, user), keys.NO_ROW)
@@ -159,6 +159,7 @@ def _store(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
 
 def after_restore(space: UserSpace) -> None:
     """Revokes every token issued so far: restored state may lack the latest revocations."""
+    space.touched.revocations = True
     space.put(keys.RESTORE_TIME, _U64.pack(space.clock_ms), space.get(keys.RESTORE_TIME))
 
 

@@ -2,7 +2,7 @@ from kvraft.machine.space cimport KvSpace
 
 cdef class Touched:
     cdef public dict queues, sessions, visibility
-    cdef public object cells, erased, lost_shards
+    cdef public object cells, erased, lost_shards, revocations
 
 cdef class UserSpace:
     cdef public KvSpace space

@@ -24,7 +24,7 @@ class SessionEnd(IntEnum):
 class Touched:
     """The changes of a log entry about which the node notifies its waiters."""
 
-    __slots__ = ("cells", "erased", "lost_shards", "queues", "sessions", "visibility")
+    __slots__ = ("cells", "erased", "lost_shards", "queues", "revocations", "sessions", "visibility")
 
     def __init__(self) -> None:
         self.queues: dict[tuple[str, str], None] = {}
@@ -37,6 +37,8 @@ class Touched:
         """The revision of the last erasure of a user, or 0."""
         self.cells = False
         """Whether the tasks of a cell may have new work (`kvraft.node.cells`)."""
+        self.revocations = False
+        """Whether tokens of end users may have been revoked."""
         self.lost_shards = False
         """Whether this cell stopped serving some shards."""
 
