@@ -160,6 +160,21 @@ OUTBOX_ENTRIES_MAX = 10_000
 OUTBOX_BYTES_MAX = 64 << 20
 """The same limit in bytes."""
 
+# --- Admission control in a gateway process ---
+
+GATEWAY_IN_FLIGHT_MIN = 64
+"""Requests allowed in flight, in addition to as many as completed in the last half second."""
+GATEWAY_IN_FLIGHT_MAX = 4_096
+"""Maximum requests in flight, not counting open streams, long polls and stalled requests."""
+GATEWAY_QUEUED_MAX = 8_192
+"""Maximum requests in each of the four queues."""
+GATEWAY_QUEUE_S_MAX = 2
+"""Maximum wait in a queue. It is longer than a leader election, and shorter than most clients' timeouts."""
+GATEWAY_RETRY_AFTER_S_MAX = 30
+"""Maximum retry delay of a refusal."""
+GATEWAY_HOLD_S_MAX = 10
+"""Maximum time for which a request is held if it is retried before its retry delay is over."""
+
 # --- Authentication and RBAC ---
 
 ROLES_MAX = 100

@@ -8,6 +8,8 @@ It is stateless and has no permissions of its own: each client's credentials are
     rest             the REST handler
     conditions       ETags and conditional requests
     calls            rules shared by REST, Connect and gRPC: credentials, policy, idempotency keys, timeouts
+    slots            admission control for requests and streams
+    refusals         the cheapest way to refuse a request under overload
     transcoding      converts between HTTP and protobuf messages
     reading          strict parsing of JSON requests
     writing          fast JSON encoding of responses

@@ -46,7 +46,7 @@ class Gateway:
         self._shared = Shared(backend, self._streams)
         self._devices = Devices(self._shared, self._meters, Total())
         routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)
-        rest = Tickets(backend, settings.origins, routes)
+        rest = Tickets(self._shared, settings.origins, routes)
         self._rest = let_in(settings.origins, rest) if settings.origins else rest
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -66,6 +66,7 @@ class Gateway:
 
     async def stop(self) -> None:
         """Ends what would go on until its callers leave. The server waits for the rest."""
+        self._shared.slots.stop()
         with suppress(TimeoutError):
             async with asyncio.timeout(STOP_GRACE_S):
                 await self._streams.end_all()
@@ -90,7 +91,7 @@ class Gateway:
         elif scope["path"] == endpoints.SOCKET_PATH:
             await endpoints.serve_socket(self._devices, scope, receive, send)
         else:
-            await sockets.serve(self._backend, self._streams, WebSocket(scope, receive, send))
+            await sockets.serve(self._shared, WebSocket(scope, receive, send))
 
     async def _respond(self, scope: Scope, headers: Headers, receive: Receive, send: Send) -> None:
         """Answers a request, and counts it."""
@@ -126,7 +127,7 @@ class Gateway:
         await receive()
         async with asyncio.TaskGroup() as tasks:
             if self._settings.metrics_address is not None:
-                seen = metrics.Seen(self._meters, self._streams, self._backend)
+                seen = metrics.Seen(self._meters, self._streams, self._backend, self._shared.slots)
                 tasks.create_task(metrics.serve(listen(self._settings.metrics_address), seen, ended))
             await send({"type": "lifespan.startup.complete"})
             await receive()

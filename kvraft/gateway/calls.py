@@ -1,10 +1,11 @@
 """The rules of a call, shared by REST, Connect and gRPC: credentials, policy, size limits, compression,
-idempotency keys and timeouts. A protocol module only translates its wire format; `problems` maps errors."""
+admission, idempotency keys and timeouts. A protocol module only translates its wire format; `problems` maps
+errors."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
@@ -19,6 +20,8 @@ from kvraft.client.errors import Unauthenticated
 from kvraft.gateway import grpc_frames, reader_sessions
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.slots import Slot, Slots, kind_of
+from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.proxy.budget import Budget, Upload
 from kvraft.proxy.callers import is_long_poll
@@ -42,6 +45,7 @@ class Shared:
     backend: Backend
     streams: OpenStreams = field(default_factory=OpenStreams)
     budget: Budget = field(default_factory=Budget)
+    slots: Slots = field(default_factory=Slots)
     cells: Multiplexer = field(init=False)
 
     def __post_init__(self) -> None:
@@ -51,17 +55,30 @@ class Shared:
 class Call:
     """One call with a single request. Use it in order: a `read_*` method, `admit`, `invoke`."""
 
-    __slots__ = ("_headers", "_method", "_shared", "_timeout_s", "_upload", "_writes", "caller", "token")
+    __slots__ = (
+        "_headers",
+        "_method",
+        "_shared",
+        "_slot",
+        "_timeout_s",
+        "_upload",
+        "_writes",
+        "caller",
+        "token",
+    )
 
     caller: Caller
     """Set by `admit`."""
 
-    def __init__(self, shared: Shared, method: MethodDescriptor, headers: Headers, upload: Upload) -> None:
+    def __init__(
+        self, shared: Shared, method: MethodDescriptor, headers: Headers, upload: Upload, slot: Slot
+    ) -> None:
         """Raises KvraftError if a header is malformed."""
         self._shared = shared
         self._method = method
         self._headers = headers
         self._upload = upload
+        self._slot = slot
         self._writes = _operation(method).changes_state
         self._timeout_s = timeout_of(headers)
         self.token = token_of(headers)
@@ -81,17 +98,30 @@ class Call:
             self._upload, self._headers, self._limit(CLIENT_MESSAGE_BYTES_MAX)
         )
 
-    async def admit(self, body: bytes, decode: Callable[[bytes], Awaitable[Message]]) -> Message:
-        """Applies the policy and the memory budget, and returns the request with its idempotency key."""
-        backend = self._shared.backend
-        self.caller = await backend.caller(self.token, self._method.name)
-        if len(body) <= TRIVIAL_BYTES_MAX:
+    async def admit(
+        self,
+        body: bytes,
+        decode: Callable[[bytes], Awaitable[Message]],
+        target: bytes = b"",
+        *,
+        is_stream: bool = False,
+    ) -> Message:
+        """Applies the policy, the memory budget and admission control, and returns the request with its
+        idempotency key. `target` is the part of the request that is in the URL."""
+        name = self._method.name
+        self.caller = await self._shared.backend.caller(self.token, name)
+        if len(body) <= TRIVIAL_BYTES_MAX and self._slot.try_acquire(self.token):
             request = await decode(body)
         else:
             with self.caller.busy():
-                self._upload.charge(len(body) * (1 if self._writes else _READ_COPIES))
-                if self._writes:
-                    await self._upload.wait_for_turn(self._timeout_s or _QUEUE_TIMEOUT_S)
+                retried: Hashable = (name, target, body)
+                if len(body) > TRIVIAL_BYTES_MAX:
+                    self._upload.charge(len(body) * (1 if self._writes else _READ_COPIES))
+                    if self._writes:
+                        await self._upload.wait_for_turn(self._timeout_s or _QUEUE_TIMEOUT_S)
+                        retried = None  # holding an early retry would block the writes behind it
+                kind = Kind.SET_UP if is_stream else kind_of(name)
+                self._timeout_s = await self._slot.acquire(self.token, retried, kind, self._timeout_s)
                 request = await decode(body)
         if key := self._headers.get(b"idempotency-key"):
             _set_idempotency_key(request, key)
@@ -100,6 +130,7 @@ class Call:
     def invoke(self, request: Message, method: MethodDescriptor | None = None) -> Awaitable[Message]:
         """Sends the request to the cluster. `method` replaces the admitted one, for conditional writes."""
         if is_long_poll(request):
+            self._slot.release()
             return self._long_poll(request)
         if type(request) is message_pb2.AcknowledgeMessagesRequest and not request.epoch:
             return reader_sessions.acknowledge(self.caller, request, self._timeout_s)

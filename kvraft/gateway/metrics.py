@@ -13,6 +13,7 @@ import grpc
 from starlette.types import Message, Send
 
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.slots import Slots
 from kvraft.metrics import exposition
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.metrics.http import HttpServer, Request, Response
@@ -75,6 +76,7 @@ class Seen:
     meters: Meters
     streams: OpenStreams
     backend: Backend
+    slots: Slots
 
 
 METRICS: tuple[Metric[Seen], ...] = (
@@ -99,6 +101,29 @@ METRICS: tuple[Metric[Seen], ...] = (
         "Open gRPC streams, event streams, WebSockets and long polls.",
         lambda seen: {(kind,): count for kind, count in seen.streams.counts.items()},
         ("kind",),
+    ),
+    Metric(
+        Kind.GAUGE,
+        "kvraft_gateway_admission_limit",
+        "Number of requests that admission control currently allows in flight.",
+        lambda seen: seen.slots.admission.limit,
+    ),
+    Metric(
+        Kind.GAUGE,
+        "kvraft_gateway_admission_requests",
+        "Requests that are `in_flight`, `queued` for a slot, or `held` because they were retried too early.",
+        lambda seen: {
+            ("in_flight",): seen.slots.admission.in_flight,
+            ("queued",): seen.slots.admission.queued,
+            ("held",): len(seen.slots.held),
+        },
+        ("state",),
+    ),
+    Metric(
+        Kind.COUNTER,
+        "kvraft_gateway_admission_refusals_total",
+        "Requests and streams that admission control refused with `OVERLOADED`.",
+        lambda seen: seen.slots.refused,
     ),
     Metric(
         Kind.GAUGE,

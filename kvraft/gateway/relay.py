@@ -39,6 +39,8 @@ from kvraft.gateway.grpc_frames import (
     trailers_of,
 )
 from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.slots import Slot
+from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Caller, KnownLeader
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.problems import as_node, stopping
@@ -46,6 +48,7 @@ from kvraft.v1.pipeline_pb2 import PipelineResponse
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
 _FOR_MEDIA = {"/kvraft.v1.MediaService/UploadMedia", "/kvraft.v1.MediaService/DownloadMedia"}
+_HEALTH = "/grpc.health.v1.Health/"
 _MULTIPLEX = "/kvraft.v1.GatewayService/Multiplex"
 _PIPELINE = "/kvraft.v1.PipelineService/Pipeline"
 _INTERIM = PipelineResponse(interim=True).SerializeToString()
@@ -69,18 +72,21 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
     try:
         if path == _MULTIPLEX:  # its calls would bypass the policy
             raise RequestError(Reason.UNIMPLEMENTED, "only nodes serve Multiplex; devices use ConnectDevice")
-        token = token_of(headers)
+        token, timeout_s = token_of(headers), timeout_of(headers)
         caller = await shared.backend.caller(token, scope[METHOD])
         with (
             caller.waiting(path=path) as way,
             shared.streams.open("grpc") as end,
+            Slot(shared.slots) as slot,
         ):
+            if not path.startswith(_HEALTH):
+                timeout_s = await slot.acquire(token, path, Kind.SET_UP, timeout_s)
             route = way.leader if path in _FOR_LEADER else way.media if path in _FOR_MEDIA else way.node
             endpoint = await reached(route, way.failover.pacing)
             passed = [
                 (name.decode(), headers[name].decode("latin-1")) for name in _PASSED_ON & headers.keys()
             ]
-            relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_of(headers)), receive, send)
+            relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_s), receive, send)
             end.add_done_callback(partial(_stop, relay))
             leaving = (
                 asyncio.create_task(_leave(way.leader, endpoint, relay)) if route is way.leader else None
@@ -88,7 +94,7 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
             try:
                 with Upload(shared.budget, receive) as upload:
                     limit = shared.backend.policy.bytes_max(CLIENT_MESSAGE_BYTES_MAX)
-                    await relay.run(partial(next_message, upload, headers, limit))
+                    await relay.run(partial(next_message, upload, headers, limit), slot.release)
             finally:
                 if leaving is not None:
                     leaving.cancel()
@@ -150,11 +156,13 @@ class _Relay:
         self._refusal = as_node(error, in_flight=self._writes and self._unanswered > 0)
         self._call.cancel()
 
-    async def run(self, read: Callable[[], Awaitable[bytes | None]]) -> None:
-        """Passes on both directions until the node has ended the call, or the caller has gone."""
+    async def run(self, read: Callable[[], Awaitable[bytes | None]], on_open: Callable[[], None]) -> None:
+        """Passes on both directions until the node has ended the call, or the caller has gone. `on_open` is
+        called when the node has responded."""
         asking = asyncio.create_task(self._ask(read))
         try:
             is_accepted = media_uris.ACCEPTED in tuple(await self._call.initial_metadata() or ())
+            on_open()
             await self._emit(None, _ACCEPTED if is_accepted else START)
             end = await self._answer()
             asking.cancel()

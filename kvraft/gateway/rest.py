@@ -25,6 +25,7 @@ from kvraft.gateway import (
     media_download,
     media_upload,
     reader_sessions,
+    refusals,
     streams,
     transcoding,
 )
@@ -34,11 +35,12 @@ from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.openapi import DOCUMENT
 from kvraft.gateway.reading import read_revision
 from kvraft.gateway.routes import Route, Router
+from kvraft.gateway.slots import Slot
 from kvraft.gateway.unary import unary_methods
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import invalid, is_cheap_json, off_loop
-from kvraft.proxy.problems import TYPE, Problem, problem_of, stopping
+from kvraft.proxy.problems import TYPE, Overloaded, Problem, problem_of, stopping
 from kvraft.proxy.web import is_foreign
 from kvraft.v1 import kv_pb2, media_pb2, message_pb2, session_pb2
 
@@ -60,24 +62,30 @@ class Rest:
         self._router = Router()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if self._shared.slots.admission.queued:
+            unrefused = await refusals.refuse_early(self._shared.slots, self._router, scope, receive, send)
+            if unrefused is None:
+                return
+            receive = unrefused
         request, media_type = Request(scope, receive), media_type_of(dict(scope["headers"])).decode("latin-1")
         is_connect = request.method == "POST" and media_type in connect.MEDIA_TYPES
         rpc = unary_methods().get(scope["path"]) if is_connect else None
         try:
-            with Upload(self._shared.budget, receive) as upload:
+            with Upload(self._shared.budget, receive) as upload, Slot(self._shared.slots) as slot:
                 if rpc is None:
-                    response = await self._answer(request, upload)
+                    response = await self._answer(request, upload, slot)
                 else:
-                    response = await connect.answer(self._begin(request, rpc.method, upload), rpc, media_type)
+                    call = self._begin(request, rpc.method, upload, slot)
+                    response = await connect.answer(call, rpc, media_type)
         except ClientDisconnect:
             raise
         except Exception as error:  # noqa: BLE001 - `problem_of` hides and logs unexpected errors
-            response = _told(problem_of(error)) if rpc is None else connect.error_response(error)
+            response = _refusal(request, problem_of(error)) if rpc is None else connect.error_response(error)
         if scope.get(METHOD) == "UploadMedia":
             response = media_upload.discarding_body(response)
         await response(scope, receive, send)
 
-    async def _answer(self, request: Request, upload: Upload) -> ASGIApp:
+    async def _answer(self, request: Request, upload: Upload, slot: Slot) -> ASGIApp:
         path = request.scope["raw_path"].decode("latin-1")
         if path == "/openapi.json":
             return Response(DOCUMENT.read_bytes(), media_type=transcoding.JSON)
@@ -86,7 +94,7 @@ class Rest:
                 await self._check_ready()
             return Response("ok\n", media_type="text/plain")
         route, variables = self._route(request.method, path)
-        call, is_opaque = self._begin(request, route.method, upload), transcoding.has_opaque_body(route)
+        call, is_opaque = self._begin(request, route.method, upload, slot), transcoding.has_opaque_body(route)
         query, online = request.scope["query_string"], None
         is_event_stream = streams.EVENTS in request.headers.get("accept", "")
         if is_event_stream and route.method.name == "PullMessages":
@@ -96,10 +104,24 @@ class Rest:
         async def parse(body: bytes) -> Message:
             return transcode(body) if is_opaque or is_cheap_json(body) else await off_loop(transcode, body)
 
-        is_streamed = route.method.client_streaming
-        asked = await call.admit(b"" if is_streamed else await call.read_http(is_opaque=is_opaque), parse)
+        body = b"" if route.method.client_streaming else await call.read_http(is_opaque=is_opaque)
+        is_stream = is_event_stream or route.method.name == "WatchPresence"
+        asked = await call.admit(body, parse, request.scope["raw_path"] + query, is_stream=is_stream)
         if isinstance(asked, media_pb2.UploadMediaRequest):
+            slot.release()  # it proceeds at the client's pace
             return await media_upload.upload(call.caller, asked, request)
+        if not (is_event_stream or route.method.server_streaming):
+            return await _once(call, route, asked, request)
+        try:
+            return await self._open(call, route, asked, request, online=online)
+        finally:
+            slot.release()
+
+    async def _open(
+        self, call: Call, route: Route, asked: Message, request: Request, *, online: bool | None
+    ) -> ASGIApp:
+        """Returns a streamed response that has its first part."""
+        is_event_stream = streams.EVENTS in request.headers.get("accept", "")
         if isinstance(asked, media_pb2.DownloadMediaRequest):
             return await media_download.download(call.caller, asked, request)
         if is_event_stream or isinstance(asked, session_pb2.WatchPresenceRequest):
@@ -111,9 +133,7 @@ class Rest:
                 )
                 quiet_s = reader_sessions.PROBE_INTERVAL_S
             return await streams.Events(self._shared.streams, events, quiet_s).begin()
-        if route.method.server_streaming:
-            return await _lines(call.caller, route, asked)
-        return await _once(call, route, asked, request)
+        return await _lines(call.caller, route, asked)
 
     async def _check_ready(self) -> None:
         if self._shared.streams.is_stopping:
@@ -139,7 +159,7 @@ class Rest:
             404, "NOT_FOUND", f"no route matches {path}; see /openapi.json for the available routes"
         )
 
-    def _begin(self, request: Request, method: MethodDescriptor, upload: Upload) -> Call:
+    def _begin(self, request: Request, method: MethodDescriptor, upload: Upload, slot: Slot) -> Call:
         """Starts a REST or Connect call. Raises Problem, KvraftError."""
         request.scope[METHOD] = method.name
         # An EventSource never reconnects after an error status, so it gets an empty stream instead.
@@ -147,10 +167,12 @@ class Rest:
             raise stopping()
         if "authorization" not in request.headers and is_foreign(request, self._origins):
             raise Problem(403, "FORBIDDEN", "this origin is not allowed; see --allow-origin")
-        return Call(self._shared, method, dict(request.scope["headers"]), upload)
+        return Call(self._shared, method, dict(request.scope["headers"]), upload, slot)
 
 
-def _told(problem: Problem) -> Response:
+def _refusal(request: Request, problem: Problem) -> Response:
+    if isinstance(problem, Overloaded) and streams.EVENTS in request.headers.get("accept", ""):
+        return streams.postponed(problem)
     return Response(problem.body, problem.status, problem.headers, TYPE)
 
 

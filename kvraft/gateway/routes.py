@@ -72,16 +72,32 @@ class Router:
         # What says more comes first: a path with fewer variables.
         ordered = sorted(routes(), key=lambda route: ("=**" in route.template, len(route.variables)))
         self._patterns = [(route.pattern, route) for route in ordered]
+        self._by_verb = {
+            verb: _Alternatives([route for route in ordered if route.verb == verb])
+            for verb in {route.verb for route in ordered}
+        }
 
     def find(self, verb: str, path: str) -> tuple[Route, dict[str, bytes]] | Sequence[str]:
         """Returns the route, and the variables of its path; or the verbs that there are for it, if any."""
-        allowed = []
-        for pattern, route in self._patterns:
-            match = pattern.fullmatch(path)
-            if match is None:
-                continue
-            if route.verb == verb:
-                values = (unquote_to_bytes(each.encode("latin-1")) for each in match.groups())
-                return route, dict(zip(route.variables, values, strict=True))
-            allowed.append(route.verb)
-        return allowed
+        found = self._by_verb[verb].find(path) if verb in self._by_verb else None
+        return found or [route.verb for pattern, route in self._patterns if pattern.fullmatch(path)]
+
+
+class _Alternatives:
+    """Matches a path against many routes with one regular expression. The first route that matches wins."""
+
+    def __init__(self, ordered: Sequence[Route]) -> None:
+        self._pattern = re.compile("|".join(f"{route.pattern.pattern}()" for route in ordered))
+        self._routes: dict[int | None, tuple[Route, list[tuple[str, int]]]] = {}
+        """By the number of the empty group at a route's end: the route, and the group of each variable."""
+        group = 1
+        for route in ordered:
+            variables = [(name, number) for number, name in enumerate(route.variables, group)]
+            group += len(variables) + 1
+            self._routes[group - 1] = route, variables
+
+    def find(self, path: str) -> tuple[Route, dict[str, bytes]] | None:
+        if (match := self._pattern.fullmatch(path)) is None:
+            return None
+        route, variables = self._routes[match.lastindex]
+        return route, {name: unquote_to_bytes(match[group].encode("latin-1")) for name, group in variables}

@@ -25,12 +25,13 @@ from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway import presence
-from kvraft.gateway.calls import token_of
+from kvraft.gateway.calls import Shared, token_of
 from kvraft.gateway.identity import WHO_AM_I, claimed_user, subject_of
-from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.relay import Call, reached
+from kvraft.gateway.slots import Slot, Slots
 from kvraft.gateway.transcoding import json_of
+from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Backend, Caller, method_of
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.pool import new_client_id
@@ -50,13 +51,13 @@ _AUTHORIZATION_CHARACTERS_MAX = 16 << 10
 _WATCH_PRESENCE = re.compile(r'\{\s*"watchPresence"\s*:(.*)\}', re.DOTALL)
 
 
-async def serve(backend: Backend, streams: OpenStreams, socket: WebSocket) -> None:
+async def serve(shared: Shared, socket: WebSocket) -> None:
     """Answers until one side goes."""
     await socket.accept()
-    receiver = _Receiver(backend, socket)
-    with streams.open("sockets") as end, suppress(WebSocketDisconnect):
+    receiver = _Receiver(shared.backend, socket)
+    with shared.streams.open("sockets") as end, suppress(WebSocketDisconnect):
         try:
-            await receiver.run(end)
+            await receiver.run(shared.slots, end)
         except (WebSocketDisconnect, OSError):
             return
         except Exception as error:  # noqa: BLE001 - `problem_of` logs unexpected errors
@@ -83,14 +84,16 @@ class _Receiver:
         self.has_acknowledged = False
         """Whether an acknowledgement was forwarded, which may have been applied."""
 
-    async def run(self, end: asyncio.Future[None]) -> None:
+    async def run(self, slots: Slots, end: asyncio.Future[None]) -> None:
         """Relays both directions. Always ends by raising the reason."""
         token, first = await _credentials(self._socket)
         self._caller = await self._backend.caller(token, _RECEIVE.name)
-        with self._caller.waiting(claimed_user(token)) as self._way:
+        with self._caller.waiting(claimed_user(token)) as self._way, Slot(slots) as slot:
+            await slot.acquire(token, PATH, Kind.SET_UP)
             self._endpoint = await reached(self._way.leader, self._way.failover.pacing)
             try:
                 await self._authenticate(token)
+                slot.release()
                 await self._relay(first, end)
             except grpc.aio.AioRpcError as status:
                 raise await self._cause_of(status) from None

@@ -17,6 +17,7 @@ from operator import attrgetter
 
 import grpc.aio
 from google.protobuf.descriptor import MethodDescriptor
+from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from kvraft.api.reasons import Reason
@@ -33,7 +34,7 @@ from kvraft.gateway.transcoding import json_of
 from kvraft.proxy.backend import Caller, method_of
 from kvraft.proxy.changes import Changes
 from kvraft.proxy.parsing import invalid
-from kvraft.proxy.problems import problem_of
+from kvraft.proxy.problems import Overloaded, problem_of
 from kvraft.proxy.routing import Way
 from kvraft.v1 import kv_pb2, message_pb2, session_pb2
 
@@ -58,6 +59,13 @@ _HEADERS = [
 def _event(data: bytes, *, number: int | None = None, kind: str = "message") -> bytes:
     name = b"" if number is None else b"id: %d\n" % number
     return name + b"event: " + kind.encode() + b"\ndata: " + data + b"\n\n"
+
+
+def postponed(refusal: Overloaded) -> Response:
+    """Returns a refusal by admission control as a stream, because EventSource reconnects only after 200."""
+    retry = f"retry: {refusal.retry_after_ms}\n\n".encode()
+    headers = {"Cache-Control": "no-store", "Content-Type": EVENTS, **refusal.headers}
+    return Response(retry + _event(refusal.body, kind="problem"), headers=headers)
 
 
 class Events:

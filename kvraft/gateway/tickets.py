@@ -27,11 +27,12 @@ from kvraft.api.authorization import header_of
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated
 from kvraft.gateway import media_download
-from kvraft.gateway.calls import token_of
+from kvraft.gateway.calls import Shared, token_of
 from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
 from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.slots import Slot
 from kvraft.gateway.streams import EVENTS
-from kvraft.proxy.backend import Backend
+from kvraft.proxy.admission import Kind
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import TYPE, Problem, problem_of
 from kvraft.v1 import auth_pb2
@@ -50,9 +51,10 @@ _STREAMED = ("PullMessages", "Range", "Get", "WatchPresence", "DownloadMedia")
 class Tickets:
     """ASGI middleware that issues tickets and exchanges them for an Authorization header."""
 
-    def __init__(self, backend: Backend, origins: Collection[str], app: ASGIApp) -> None:
+    def __init__(self, shared: Shared, origins: Collection[str], app: ASGIApp) -> None:
         """`origins`: other origins that may use tickets. `*` does not count."""
-        self._backend = backend
+        self._backend = shared.backend
+        self._slots = shared.slots
         self._origins = origins
         self._app = app
 
@@ -94,7 +96,9 @@ class Tickets:
         # A policy that allows any event stream also allows tickets, at the same request rate.
         allowed = self._backend.policy.methods or _STREAMED
         caller = await self._backend.caller(token, next((m for m in _STREAMED if m in allowed), _STREAMED[0]))
-        verified = await caller.call(WHO_AM_I, auth_pb2.WhoAmIRequest())
+        with caller.busy(), Slot(self._slots) as slot:
+            await slot.acquire(token, PATH, Kind.SET_UP)
+            verified = await caller.call(WHO_AM_I, auth_pb2.WhoAmIRequest())
         assert isinstance(verified, auth_pb2.WhoAmIResponse)
         lifetime_s = LIFETIME_S_MAX
         if verified.HasField("expire_time"):

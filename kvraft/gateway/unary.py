@@ -17,12 +17,14 @@ from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Send
 
 from kvraft.api.operations import contract
+from kvraft.gateway import refusals
 from kvraft.gateway.calls import Call, Headers, Shared
 from kvraft.gateway.grpc_frames import START, framed, refuse
 from kvraft.gateway.metrics import GONE
+from kvraft.gateway.slots import Slot
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import decode
-from kvraft.proxy.problems import as_node
+from kvraft.proxy.problems import Overloaded, as_node
 
 _SUCCEEDED = {"type": "http.response.trailers", "headers": [(b"grpc-status", b"0")]}
 
@@ -51,13 +53,16 @@ def unary_methods() -> Mapping[str, Unary]:
 async def serve(shared: Shared, unary: Unary, headers: Headers, receive: Receive, send: Send) -> str:
     """Answers one call. Returns its status."""
     try:
-        with Upload(shared.budget, receive) as upload:
-            call = Call(shared, unary.method, headers, upload)
+        with Upload(shared.budget, receive) as upload, Slot(shared.slots) as slot:
+            call = Call(shared, unary.method, headers, upload, slot)
             answer = await call.invoke(
                 await call.admit(await call.read_grpc(), partial(decode, unary.request))
             )
     except ClientDisconnect:
         return GONE
+    except Overloaded as refusal:
+        await refusals.refuse_grpc(send, refusal.retry_after_ms)
+        return "RESOURCE_EXHAUSTED"
     except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
         failure = as_node(error)
     else:

@@ -4,8 +4,8 @@ The concurrency limit is the number of requests that completed in the last `WIND
 Little's law, admitted requests then take about `WINDOW_S` under any overload, whether the bottleneck is the
 cluster or this process's CPU, and a fast cluster gets as much concurrency as it can use.
 
-A request over the limit waits for up to `WAIT_S_MAX`. Once one has waited in vain, its queue is kept short
-and the excess is refused at once, until the queue has drained.
+A request over the limit waits in a queue, for a bounded time. Once one has waited in vain, its queue is kept
+short and the excess is refused at once, until nothing has been refused for `CALM_S`.
 """
 
 from __future__ import annotations
@@ -14,42 +14,63 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Callable
+from enum import IntEnum
 
-LIMIT_MIN = 64
-LIMIT_MAX = 4_096
+from kvraft.api.limits import (
+    GATEWAY_IN_FLIGHT_MAX,
+    GATEWAY_IN_FLIGHT_MIN,
+    GATEWAY_QUEUE_S_MAX,
+    GATEWAY_QUEUED_MAX,
+    GATEWAY_RETRY_AFTER_S_MAX,
+)
+
 WINDOW_S = 0.5
-WAIT_S_MAX = 2.0
-"""Longer than a leader election, and shorter than the timeouts of clients."""
-QUEUED_MAX = 16_384
-"""Per queue."""
+CALM_S = 1.0
 RETRY_S_MIN = 1.0
-RETRY_S_MAX = 30.0
 
 _Waiter = tuple[float, Callable[[], None], Callable[[float], None]]
 
 
+class Kind(IntEnum):
+    """Each kind of request has its own queue. Under contention, they get slots in the ratio 6:3:1:1."""
+
+    FOLLOW_UP = 0
+    """Finishes work that was admitted earlier, such as marking a message as read."""
+    ORDINARY = 1
+    SET_UP = 2
+    """Connects a device or opens a stream."""
+    BULK = 3
+    """Comes from a caller that already has more than its share."""
+
+
+_TURNS = (*(Kind.FOLLOW_UP, Kind.FOLLOW_UP, Kind.ORDINARY) * 3, Kind.SET_UP, Kind.BULK)
+
+
 class _Queue:
-    __slots__ = ("is_overloaded", "waiters")
+    __slots__ = ("short_until_s", "waiters")
 
     def __init__(self) -> None:
         self.waiters = deque[_Waiter]()
         """Oldest first, each with the time at which it is refused."""
-        self.is_overloaded = False
+        self.short_until_s = 0.0
 
 
 class Admission:
     """The slots of one bottleneck. It runs no task, and its callbacks must not raise."""
 
     def __init__(
-        self, limit_min: int = LIMIT_MIN, limit_max: int = LIMIT_MAX, rng: random.Random | None = None
+        self,
+        limit_min: int = GATEWAY_IN_FLIGHT_MIN,
+        limit_max: int = GATEWAY_IN_FLIGHT_MAX,
+        rng: random.Random | None = None,
     ) -> None:
         self._limit_min, self._limit_max = limit_min, limit_max
         self._rng = rng or random.Random()
         self.limit = limit_min
         self.in_flight = 0
         self.queued = 0
-        self._established, self._new, self._bulk = self._queues = (_Queue(), _Queue(), _Queue())
-        self._turns = deque((self._established, self._established, self._established, self._new, self._bulk))
+        self._queues = [_Queue() for _ in Kind]
+        self._turns = deque(_TURNS)
         """Weighted round robin among the queues that have waiters."""
         self._window_began_s = 0.0
         self._completed = 0
@@ -66,27 +87,47 @@ class Admission:
         refuse: Callable[[float], None],
         *,
         is_new: bool = False,
-        is_bulk: bool = False,
+        kind: Kind = Kind.ORDINARY,
     ) -> None:
         """Calls either `start()` or `refuse(retry_after_s)`, now or later. Each start needs a `release`.
 
-        `is_new` marks connection set-up, and `is_bulk` a request whose caller has many others outstanding.
-        Under contention, each of these kinds gets one slot for every three that other requests get.
+        `is_new` is short for `kind=Kind.SET_UP`.
         """
+        kind = Kind.SET_UP if is_new else kind
         if self.try_acquire():
             start()
-            return
-        queue = self._bulk if is_bulk else self._new if is_new else self._established
-        loop = asyncio.get_running_loop()
-        if not queue.waiters:
-            queue.is_overloaded = False
-        elif len(queue.waiters) >= (self.limit // 2 if queue.is_overloaded else QUEUED_MAX):
-            refuse(self._retry_after_s(loop.time()))
-            return
-        queue.waiters.append((loop.time() + WAIT_S_MAX, start, refuse))
-        self.queued += 1
-        if self._expiry is None:
-            self._expiry = loop.call_later(WAIT_S_MAX, self._on_expiry)
+        elif self.is_full(kind):
+            refuse(self.refuse_now(kind))
+        else:
+            loop = asyncio.get_running_loop()
+            self._queues[kind].waiters.append((loop.time() + GATEWAY_QUEUE_S_MAX, start, refuse))
+            self.queued += 1
+            if self._expiry is None:
+                self._expiry = loop.call_later(GATEWAY_QUEUE_S_MAX, self._on_expiry)
+
+    def is_full(self, kind: Kind) -> bool:
+        """Returns whether `submit` would refuse a request at once."""
+        queue = self._queues[kind]
+        if len(queue.waiters) <= self.limit // 2:
+            return False
+        return (
+            len(queue.waiters) >= GATEWAY_QUEUED_MAX
+            or asyncio.get_running_loop().time() < queue.short_until_s
+        )
+
+    def refuse_now(self, kind: Kind) -> float:
+        """Records the refusal of a request, and returns its retry delay in seconds.
+
+        Each refusal books the next free time, so the delays grow with the excess demand.
+        """
+        now_s = asyncio.get_running_loop().time()
+        self._queues[kind].short_until_s = now_s + CALM_S
+        backlog_s = min(
+            max(self._booked_until_s - now_s, 0.0) + WINDOW_S / self.limit, GATEWAY_RETRY_AFTER_S_MAX
+        )
+        self._booked_until_s = now_s + backlog_s
+        longest_s = min(RETRY_S_MIN * 2 + backlog_s * 1.5, GATEWAY_RETRY_AFTER_S_MAX)
+        return self._rng.uniform(max(RETRY_S_MIN, longest_s / 3), longest_s)
 
     def try_acquire(self) -> bool:
         """Takes a slot if one is free and nothing waits. It then needs a `release`."""
@@ -114,13 +155,13 @@ class Admission:
         self._is_starting = True  # `start` may call `release`
         try:
             while self.queued and self.in_flight < self.limit:
-                queue = self._turns[0]
-                self._refuse_expired(queue, now_s)  # the timer is late when the event loop lags
+                kind = self._turns[0]
                 self._turns.rotate(-1)
-                if queue.waiters:
+                self._refuse_expired(kind, now_s)  # the timer is late when the event loop lags
+                if waiters := self._queues[kind].waiters:
                     self.queued -= 1
                     self.in_flight += 1
-                    queue.waiters.popleft()[1]()
+                    waiters.popleft()[1]()
         finally:
             self._is_starting = False
 
@@ -128,22 +169,15 @@ class Admission:
         loop = asyncio.get_running_loop()
         now_s = loop.time()
         self._adapt(now_s)
-        for queue in self._queues:
-            self._refuse_expired(queue, now_s)
+        for kind in Kind:
+            self._refuse_expired(kind, now_s)
         self._expiry = None
         if self.queued:
             first_s = min(queue.waiters[0][0] for queue in self._queues if queue.waiters)
             self._expiry = loop.call_later(max(first_s - now_s, 0.01), self._on_expiry)
 
-    def _refuse_expired(self, queue: _Queue, now_s: float) -> None:
-        while queue.waiters and queue.waiters[0][0] <= now_s:
-            queue.is_overloaded = True
+    def _refuse_expired(self, kind: Kind, now_s: float) -> None:
+        waiters = self._queues[kind].waiters
+        while waiters and waiters[0][0] <= now_s:
             self.queued -= 1
-            queue.waiters.popleft()[2](self._retry_after_s(now_s))
-
-    def _retry_after_s(self, now_s: float) -> float:
-        """Books the next free time for a refused request, so that delays grow with the excess demand."""
-        backlog_s = min(max(self._booked_until_s - now_s, 0.0) + WINDOW_S / self.limit, RETRY_S_MAX)
-        self._booked_until_s = now_s + backlog_s
-        longest_s = min(RETRY_S_MIN * 2 + backlog_s * 1.5, RETRY_S_MAX)
-        return self._rng.uniform(max(RETRY_S_MIN, longest_s / 3), longest_s)
+            waiters.popleft()[2](self.refuse_now(kind))

@@ -8,6 +8,7 @@ JSON; `as_node` converts it for gRPC and Connect.
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,7 +16,7 @@ from contextlib import suppress
 import structlog
 
 from kvraft.api.copyable import Copyable
-from kvraft.api.errors import RequestError
+from kvraft.api.errors import RequestError, overloaded
 from kvraft.api.reasons import Applied, Reason
 from kvraft.client.errors import (
     AlreadyExists,
@@ -98,6 +99,7 @@ _CLUSTER_FAILURES = {
 """By HTTP status. They replace messages that name nodes or quote transport errors."""
 _NOT_APPLIED = re.compile(r"; nothing was applied| It was not applied\.")
 _OUTCOMES = {"no": "nothing was applied", "unknown": "writes in flight may have been applied"}
+_OVERLOADED = str(overloaded("the gateway is overloaded"))
 _ENDPOINT = re.compile(r"^(\w+) at .+? failed:")
 """How the client library names the node in its messages."""
 _DETAIL_LENGTH_MAX = 600
@@ -152,6 +154,20 @@ class Problem(Copyable):
         return json.dumps(members, ensure_ascii=False).encode()
 
 
+class Overloaded(Problem):
+    """A refusal by admission control. The metadata has the delay too, because a WebSocket has no headers."""
+
+    def __init__(self, retry_after_ms: int) -> None:
+        super().__init__(
+            429,
+            Reason.OVERLOADED.name,
+            _OVERLOADED,
+            headers={"Retry-After": str(math.ceil(retry_after_ms / 1_000))},
+            metadata={"retry_after_ms": str(retry_after_ms)},
+        )
+        self.retry_after_ms = retry_after_ms
+
+
 def problem_of(error: Exception, *, in_flight: bool = False) -> Problem:
     """Returns the public form of an error, and logs an unexpected one.
 
@@ -180,7 +196,15 @@ def as_node(error: Exception, *, in_flight: bool = False) -> RequestError:
     metadata = problem.metadata
     problem = problem_of(problem, in_flight=in_flight)
     field = next(iter(problem.fields), None)
-    return RequestError(reason, str(problem), field=field, metadata=metadata, applied=problem.applied)
+    retry_after_ms = error.retry_after_ms if isinstance(error, Overloaded) else None
+    return RequestError(
+        reason,
+        str(problem),
+        field=field,
+        metadata=metadata,
+        applied=problem.applied,
+        retry_after_ms=retry_after_ms,
+    )
 
 
 def stopping() -> Problem:

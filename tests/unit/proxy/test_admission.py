@@ -10,10 +10,11 @@ from functools import partial
 
 import pytest
 
-from kvraft.proxy.admission import Admission
+from kvraft.proxy.admission import Admission, Kind
 from tests.sim.cells.virtual_loop import VirtualLoop
 
 CLIENT_TIMEOUT_S = 5.0
+KINDS = {"established": Kind.ORDINARY, "new": Kind.SET_UP, "bulk": Kind.BULK, "follow-up": Kind.FOLLOW_UP}
 
 
 @pytest.fixture
@@ -61,7 +62,7 @@ class Server:
             if retries:
                 self.loop.call_later(retry_after_s, partial(self.request, kind, retries=True))
 
-        self.admission.submit(start, refuse, is_new=kind == "new", is_bulk=kind == "bulk")
+        self.admission.submit(start, refuse, kind=KINDS[kind])
 
 
 def test_at_three_times_the_capacity_work_completes_and_the_excess_is_refused_at_once(
@@ -117,6 +118,14 @@ def test_a_flood_yields_to_established_work_and_is_not_starved(loop: VirtualLoop
     server.offer(25, 10, kind)
     run_for(loop, 15)
     assert Counter(each for each, _, _ in server.served)[kind] == 250
+
+
+def test_a_flood_of_new_work_does_not_keep_admitted_work_from_finishing(loop: VirtualLoop) -> None:
+    server = Server(loop, 200)
+    server.offer(600, 10)
+    server.offer(100, 10, "follow-up")
+    run_for(loop, 15)
+    assert Counter(each for each, _, _ in server.served)["follow-up"] == 1_000
 
 
 def test_ten_thousand_returning_clients_spread_out(loop: VirtualLoop) -> None:

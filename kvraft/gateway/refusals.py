@@ -1,0 +1,74 @@
+"""Refusals for the two busiest protocols, REST and unary gRPC, at the lowest possible cost.
+
+When the gateway's CPU is the bottleneck, each refusal takes time from admitted requests. So the responses are
+encoded once for each retry delay, and a REST request is refused before any object is built for it.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+
+from starlette.responses import Response
+from starlette.types import Message, Receive, Scope, Send
+
+from kvraft.client.errors import Unauthenticated
+from kvraft.gateway.calls import token_of
+from kvraft.gateway.grpc_frames import HEADERS, trailers_of
+from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.routes import Router
+from kvraft.gateway.slots import Slots, kind_of
+from kvraft.gateway.streams import EVENTS
+from kvraft.proxy.problems import TYPE, Overloaded, as_node
+
+_EVENTS = EVENTS.encode()
+
+
+async def refuse_early(
+    slots: Slots, router: Router, scope: Scope, receive: Receive, send: Send
+) -> Receive | None:
+    """Refuses a small unary REST request whose queue is full, and returns None. For any other request,
+    returns the `receive` with which to serve it."""
+    found = router.find(scope["method"], scope["raw_path"].decode("latin-1"))
+    if not isinstance(found, tuple):
+        return receive
+    method, headers = found[0].method, dict(scope["headers"])
+    if method.client_streaming or method.server_streaming or _EVENTS in headers.get(b"accept", b""):
+        return receive
+    try:
+        token, kind = token_of(headers), kind_of(method.name)
+    except Unauthenticated:
+        return receive
+    if not slots.is_full(token, kind):
+        return receive
+    first = await receive()
+    if first["type"] == "http.request" and not first.get("more_body"):
+        request = (method.name, scope["raw_path"] + scope["query_string"], first.get("body", b""))
+        if (retry_after_ms := slots.refuse_now(token, request, kind)) is not None:
+            scope[METHOD], response = method.name, _response(retry_after_ms)
+            # Middleware appends to the headers.
+            await send({"type": "http.response.start", "status": 429, "headers": response.raw_headers.copy()})
+            await send({"type": "http.response.body", "body": response.body})
+            return None
+    unread = [first]
+
+    async def replay() -> Message:
+        return unread.pop() if unread else await receive()
+
+    return replay
+
+
+async def refuse_grpc(send: Send, retry_after_ms: int) -> None:
+    """Refuses a unary gRPC call."""
+    await send({"type": "http.response.start", "status": 200, "headers": _trailers(retry_after_ms)})
+    await send({"type": "http.response.body", "body": b""})
+
+
+@cache
+def _response(retry_after_ms: int) -> Response:
+    refusal = Overloaded(retry_after_ms)
+    return Response(refusal.body, refusal.status, refusal.headers, TYPE)
+
+
+@cache
+def _trailers(retry_after_ms: int) -> list[tuple[bytes, bytes]]:
+    return [*HEADERS, *trailers_of(as_node(Overloaded(retry_after_ms)))]

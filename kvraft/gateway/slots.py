@@ -1,0 +1,257 @@
+"""Applies admission control (`kvraft.proxy.admission`) to HTTP requests and to the opening of streams.
+
+A request takes a slot after its body has arrived and returns it before its response is sent, so a slow client
+holds none. Three rules keep callers from harming each other:
+
+- A request that takes much longer than the others loses its slot and continues without one. It waits for
+  something that the others do not need, such as a cell that is down.
+- A caller's requests queue behind those of other callers while it has many outstanding, or after its last one
+  has stalled and failed.
+- A refused request that returns before its retry delay is over is held for the rest of that delay. Refusing
+  it again at once would let clients without backoff use all the CPU for refusals.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import Counter, OrderedDict
+from collections.abc import Hashable
+from functools import partial
+from typing import TypeVar
+
+from kvraft.api.limits import GATEWAY_HOLD_S_MAX
+from kvraft.client.errors import KvraftError
+from kvraft.client.wire.attempts import is_retried
+from kvraft.proxy.admission import RETRY_S_MIN, Admission, Kind
+from kvraft.proxy.problems import Overloaded, stopping
+
+OUTSTANDING_MAX = 32
+"""A caller's requests beyond this number are bulk requests."""
+STALL_S_MIN = 0.25
+STALL_FACTOR = 4
+"""A request has stalled after this multiple of the mean latency."""
+REMEMBERED_MAX = 65_536
+"""Refused requests, and as many callers with a stalled request."""
+HELD_MAX = 16_384
+_LATENCY_S_MAX = 2.0
+"""Limits the effect of slow administrative calls on the mean."""
+_LATENCY_WEIGHT = 1 / 64
+_SWEEP_S = 0.05
+
+_KINDS = {
+    **dict.fromkeys(
+        ("RegisterDevice", "SetPushToken", "GrantLease", "OpenSession", "GetSession"), Kind.SET_UP
+    ),
+    **dict.fromkeys(("MarkRead", "AcknowledgeMessages", "AcknowledgePushEntries"), Kind.FOLLOW_UP),
+    **dict.fromkeys(("KeepAliveLease", "RevokeLease", "CloseSession"), Kind.FOLLOW_UP),
+}
+
+ValueT = TypeVar("ValueT")
+
+
+def kind_of(method: str) -> Kind:
+    """Returns the queue for a unary call."""
+    return _KINDS.get(method, Kind.ORDINARY)
+
+
+class Slots:
+    """Those of one gateway process."""
+
+    def __init__(self, admission: Admission | None = None) -> None:
+        self.admission = admission or Admission()
+        self.refused = 0
+        self.held: set[asyncio.Future[None]] = set()
+        """One for each early retry, to wake it."""
+        self._taken = OrderedDict[Slot, None]()
+        """Oldest first."""
+        self._outstanding = Counter[str]()
+        """By token: requests that wait or have started."""
+        self._retry_at_s = OrderedDict[int, float]()
+        """By the hash of a refused request."""
+        self._stalled_callers = OrderedDict[int, None]()
+        """By the hash of the token."""
+        self._latency_s = 0.0
+        """The moving average of unary calls that the cluster responded to."""
+        self._sweep: asyncio.TimerHandle | None = None
+        self._is_stopping = False
+
+    def stop(self) -> None:
+        """Refuses the requests that are held."""
+        self._is_stopping = True
+        for held in self.held:
+            _wake(held)
+
+    def is_full(self, token: str, kind: Kind) -> bool:
+        """Returns whether a request would be refused at once."""
+        return self.admission.is_full(self._kind_for(token, kind, self._outstanding.get(token, 0)))
+
+    def refuse_now(self, token: str, request: Hashable, kind: Kind) -> int | None:
+        """Records the refusal of a request whose queue is full, and returns its retry delay in milliseconds.
+        Returns None for an early retry, which must call `Slot.acquire` to be held."""
+        key = hash((token, request))
+        if self._retry_at_s.get(key, 0.0) > asyncio.get_running_loop().time():
+            return None
+        kind = self._kind_for(token, kind, self._outstanding.get(token, 0))
+        return self._note_refusal(key, self.admission.refuse_now(kind))
+
+    def _kind_for(self, token: str, kind: Kind, others: int) -> Kind:
+        return Kind.BULK if others >= OUTSTANDING_MAX or hash(token) in self._stalled_callers else kind
+
+    def _note_refusal(self, key: int, retry_after_s: float) -> int:
+        self.refused += 1
+        _remember(self._retry_at_s, key, asyncio.get_running_loop().time() + retry_after_s)
+        return math.ceil(retry_after_s * 10) * 100  # few distinct values, so that responses can be cached
+
+    async def _wait(self, token: str, request: Hashable, kind: Kind, timeout_s: float | None) -> None:
+        """Returns with a slot of `admission`. Raises Overloaded, Problem."""
+        loop, key = asyncio.get_running_loop(), hash((token, request))
+        # A request that starts just before its deadline would only waste the work.
+        patience_s = math.inf if timeout_s is None else timeout_s / 2
+        began_s = loop.time()
+        if request is not None and (early_s := self._retry_at_s.pop(key, 0.0) - began_s) > 0:
+            await self._hold(min(early_s, GATEWAY_HOLD_S_MAX, patience_s / 2))
+        outcome: asyncio.Future[float | None] = loop.create_future()
+        kind = self._kind_for(token, kind, self._outstanding[token] - 1)
+        self.admission.submit(partial(self._start, outcome), partial(_refuse, outcome), kind=kind)
+        if self._sweep is None:
+            self._release_stalled()
+        expiry = None
+        if timeout_s is not None and not outcome.done():
+            expiry = loop.call_at(began_s + patience_s, _refuse, outcome, RETRY_S_MIN)
+        try:
+            retry_after_s = await outcome
+        except asyncio.CancelledError:
+            if not outcome.cancelled() and outcome.result() is None:
+                self.admission.release(is_completed=False)
+            raise
+        finally:
+            if expiry is not None:
+                expiry.cancel()
+        if retry_after_s is None and timeout_s is not None and loop.time() >= began_s + timeout_s:
+            self.admission.release(is_completed=False)  # the event loop lags
+            retry_after_s = RETRY_S_MIN
+        if retry_after_s is not None:
+            raise Overloaded(self._note_refusal(key, retry_after_s))
+
+    async def _hold(self, seconds: float) -> None:
+        if len(self.held) < HELD_MAX and not self._is_stopping:
+            loop = asyncio.get_running_loop()
+            held: asyncio.Future[None] = loop.create_future()
+            timer = loop.call_later(seconds, _wake, held)
+            self.held.add(held)
+            try:
+                await held
+            finally:
+                self.held.remove(held)
+                timer.cancel()
+        if self._is_stopping:
+            raise stopping()
+
+    def _start(self, outcome: asyncio.Future[float | None]) -> None:
+        if outcome.done():
+            self.admission.release(is_completed=False)
+        else:
+            outcome.set_result(None)
+
+    def _release_stalled(self) -> None:
+        """Repeats itself while requests wait."""
+        loop = asyncio.get_running_loop()
+        started_s = loop.time() - max(STALL_S_MIN, STALL_FACTOR * self._latency_s)
+        while self._taken and next(iter(self._taken)).started_s < started_s:
+            self._taken.popitem(last=False)
+            self.admission.release(is_completed=False)
+        self._sweep = loop.call_later(_SWEEP_S, self._release_stalled) if self.admission.queued else None
+
+
+class Slot:
+    """The slot of one request. Leaving the context releases it."""
+
+    __slots__ = ("_slots", "_token", "started_s")
+
+    started_s: float
+    """By the event loop's clock."""
+
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots
+        self._token: str | None = None
+        """Set while the request is outstanding."""
+
+    def __enter__(self) -> Slot:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if self._token is None:
+            return
+        slots, latency_s = self._slots, asyncio.get_running_loop().time() - self.started_s
+        if error is None or (isinstance(error, KvraftError) and not is_retried(error)):
+            slots._latency_s += (min(latency_s, _LATENCY_S_MAX) - slots._latency_s) * _LATENCY_WEIGHT
+            if slots._stalled_callers:
+                slots._stalled_callers.pop(hash(self._token), None)
+        elif latency_s > max(STALL_S_MIN, STALL_FACTOR * slots._latency_s):
+            _remember(slots._stalled_callers, hash(self._token), None)
+        self.release()
+
+    def try_acquire(self, token: str) -> bool:
+        """Takes a slot if one is free."""
+        if not self._slots.admission.try_acquire():
+            return False
+        self._slots._outstanding[token] += 1
+        self._take(token)
+        return True
+
+    async def acquire(
+        self, token: str, request: Hashable, kind: Kind, timeout_s: float | None = None
+    ) -> float | None:
+        """Waits for a slot, and returns what is left of the caller's timeout. Raises Overloaded, Problem.
+
+        `request` is equal for the retries of one request; with None, they are never held.
+        """
+        if self.try_acquire(token):
+            return timeout_s
+        slots, began_s = self._slots, asyncio.get_running_loop().time()
+        slots._outstanding[token] += 1
+        try:
+            await slots._wait(token, request, kind, timeout_s)
+        except BaseException:
+            _decrement(slots._outstanding, token)
+            raise
+        self._take(token)
+        return None if timeout_s is None else max(0.001, began_s + timeout_s - self.started_s)
+
+    def release(self) -> None:
+        """Releases the slot early, for a stream or long poll that is open. It may be called again."""
+        if self._token is None:
+            return
+        slots, token, self._token = self._slots, self._token, None
+        _decrement(slots._outstanding, token)
+        if self in slots._taken:
+            del slots._taken[self]
+            slots.admission.release()
+
+    def _take(self, token: str) -> None:
+        self._token, self.started_s = token, asyncio.get_running_loop().time()
+        self._slots._taken[self] = None
+
+
+def _wake(held: asyncio.Future[None]) -> None:
+    if not held.done():
+        held.set_result(None)
+
+
+def _refuse(outcome: asyncio.Future[float | None], retry_after_s: float) -> None:
+    if not outcome.done():
+        outcome.set_result(retry_after_s)
+
+
+def _decrement(counts: Counter[str], token: str) -> None:
+    if counts[token] > 1:
+        counts[token] -= 1
+    else:
+        counts.pop(token)
+
+
+def _remember(recent: OrderedDict[int, ValueT], key: int, value: ValueT) -> None:
+    recent[key] = value
+    if len(recent) > REMEMBERED_MAX:
+        recent.popitem(last=False)
