@@ -33,6 +33,8 @@ It is stateless and has no permissions of its own: each client's credentials are
     grpc_frames      gRPC framing over HTTP/2
     openapi          the OpenAPI description
     metrics          Prometheus metrics
+    workers          several processes on one port
+    worker_metrics   their combined metrics and health probes
     settings         parsed command-line flags
     commands         `kvraft gateway`
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from collections.abc import Collection
 from contextlib import suppress
@@ -13,7 +14,6 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 from starlette.websockets import WebSocket
 
-from kvraft.api.addresses import listen
 from kvraft.api.operations import names_of_rpcs
 from kvraft.client.wire import tracing
 from kvraft.gateway import metrics, relay, sockets, unary
@@ -39,6 +39,8 @@ class Gateway:
     """Serves HTTP for one cluster."""
 
     def __init__(self, backend: Backend, settings: GatewaySettings) -> None:
+        self.metrics_socket: socket.socket | None = None
+        """Listens for Prometheus. Set it before the application starts."""
         self._backend = backend
         self._settings = settings
         self._streams = OpenStreams()
@@ -126,9 +128,9 @@ class Gateway:
         ended = asyncio.Event()
         await receive()
         async with asyncio.TaskGroup() as tasks:
-            if self._settings.metrics_address is not None:
+            if self.metrics_socket is not None:
                 seen = metrics.Seen(self._meters, self._streams, self._backend, self._shared.slots)
-                tasks.create_task(metrics.serve(listen(self._settings.metrics_address), seen, ended))
+                tasks.create_task(metrics.serve(self.metrics_socket, seen, ended))
             await send({"type": "lifespan.startup.complete"})
             await receive()
             ended.set()

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import math
+import sys
 from pathlib import Path
 from typing import Any
 
 import click
 
-from kvraft.api.addresses import AddressError, check_address
+from kvraft.api.addresses import AddressError, listen
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import refuse
 from kvraft.proxy.web import begin, web_flags
-from kvraft.tls.files import TlsError
+from kvraft.tls.files import TlsError, WatchedFiles
 
 
 @click.command()
@@ -49,8 +51,16 @@ from kvraft.tls.files import TlsError
     metavar="HOST:PORT",
     help="Address on which to serve Prometheus metrics at /metrics. Default: disabled.",
 )
+@click.option(
+    "--workers",
+    type=click.IntRange(1, 256),
+    default=1,
+    show_default=True,
+    help="Number of processes that serve the port. Each uses about one core, applies the policy's limits "
+    "separately, and accepts an equal part of --connections-max.",
+)
 @click.option("--stop-at-eof", is_flag=True, help="Shut down when standard input is closed.")
-def gateway(*, stop_at_eof: bool, **flags: Any) -> None:
+def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
     """Run the gRPC, REST and WebSocket gateway.
 
     One port serves gRPC, Connect, REST, server-sent events (SSE) and WebSocket. The gateway is stateless
@@ -60,24 +70,31 @@ def gateway(*, stop_at_eof: bool, **flags: Any) -> None:
     kvraft gateway --endpoints 127.0.0.1:7001,127.0.0.1:7003,127.0.0.1:7005
     curl -X PUT --data hello http://127.0.0.1:8080/v1/keys/greeting
     """
-    if stop_at_eof:
-        signals.stop_at_eof()
     try:
         from kvraft.gateway.app import application
         from kvraft.gateway.settings import GatewaySettings
+        from kvraft.gateway.workers import Sockets, become_worker, supervise
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
         refuse(
             f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[gateway]'"
         )
+    inherited = become_worker()
+    if stop_at_eof and inherited is None:
+        signals.stop_at_eof()
+    flags["connections_max"] = math.ceil(flags["connections_max"] / workers)
     settings = GatewaySettings(**flags)
     begin(settings)
     try:
-        if settings.metrics_address is not None:
-            check_address(settings.metrics_address)
+        WatchedFiles(settings.shown)  # the parent checks everything, so that an error is printed once
         app = application(settings)
+        address = settings.metrics_address
+        sockets = inherited or Sockets(listen(settings.listen), None if address is None else listen(address))
     except (ValueError, TlsError) as error:
         refuse(str(error))
     except AddressError as error:
         refuse(str(error), exit_codes.ADDRESS_IN_USE)
-    serve(app, settings, app)
+    if workers > 1 and inherited is None:
+        sys.exit(supervise(workers, sockets))
+    app.metrics_socket = sockets.metrics
+    serve(app, settings, app, sockets.clients)

@@ -7,9 +7,11 @@ import asyncio
 import socket
 import time
 from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 
 import grpc
+from prometheus_client.metrics_core import Metric as Family
 from starlette.types import Message, Send
 
 from kvraft.gateway.open_streams import OpenStreams
@@ -149,17 +151,33 @@ METRICS: tuple[Metric[Seen], ...] = (
 
 
 async def serve(listening: socket.socket, seen: Seen, until: asyncio.Event) -> None:
-    """Serves metrics and health probes, also over HTTP/1.0, until the event is set."""
+    """Serves the metrics and health probes of this process until the event is set."""
+
+    async def is_ready() -> bool:
+        return not seen.streams.is_stopping and await seen.backend.is_connected()
+
+    async def read() -> Iterable[Family]:
+        return [*exposition.read(METRICS, seen), *exposition.of_process()]
+
+    await serve_probes(listening, is_ready, read, until)
+
+
+async def serve_probes(
+    listening: socket.socket,
+    is_ready: Callable[[], Awaitable[bool]],
+    read: Callable[[], Awaitable[Iterable[Family]]],
+    until: asyncio.Event,
+) -> None:
+    """Serves /livez, /readyz and /metrics, also over HTTP/1.0, until the event is set."""
 
     async def answer(request: Request) -> Response:
         if request.path == "/livez":
             return Response("ok\n")
         if request.path == "/readyz":
-            is_ready = not seen.streams.is_stopping and await seen.backend.is_connected()
-            return Response("ok\n") if is_ready else Response("not ready\n", status=503)
+            return Response("ok\n") if await is_ready() else Response("not ready\n", status=503)
         if request.path != "/metrics":
             return Response("/metrics\n", status=404)
-        body, content_type = exposition.encode(exposition.read(METRICS, seen), request.accept)
+        body, content_type = exposition.encode_only(await read(), request.accept)
         return Response(body, content_type=content_type)
 
     await HttpServer(answer).serve(listening, until)

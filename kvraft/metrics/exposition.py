@@ -27,6 +27,16 @@ def read(metrics: Iterable[Metric[SeenT]], seen: SeenT) -> list[Family]:
 def encode(families: Iterable[Family], accept: str) -> tuple[bytes, str]:
     """Returns these metrics and the process' own, in a format that the header `Accept` names, and its media
     type."""
+    return encode_only([*families, *of_process()], accept)
+
+
+def of_process() -> Iterable[Family]:
+    """Returns the standard metrics of this process."""
+    return _PROCESS.collect()
+
+
+def encode_only(families: Iterable[Family], accept: str) -> tuple[bytes, str]:
+    """Like `encode`, without the metrics of this process."""
     encoder, content_type = choose_encoder(accept)
     return encoder(_Collected(families)), content_type
 
@@ -39,7 +49,6 @@ class _Collected(Collector):
 
     def collect(self) -> Iterator[Family]:
         yield from self._families
-        yield from _PROCESS.collect()
 
 
 def _process_registry() -> CollectorRegistry:

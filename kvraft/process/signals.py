@@ -32,6 +32,7 @@ class _State:
     on_stop: Callable[[], object] | None = None
     """Begins an orderly stop; none: nothing was begun that could be stopped."""
     is_stopping = False
+    ignores_repeats = False
     reloads = False
     """Whether SIGHUP is no stop."""
     is_reload_due = False
@@ -48,6 +49,11 @@ def handle(*, reloads: bool = False) -> None:
     for number in STOP:
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, _handle)
+
+
+def ignore_repeats() -> None:
+    """Makes a second signal harmless, for a child that may get each signal from its parent as well."""
+    _state.ignores_repeats = True
 
 
 def on_stop(begin: Callable[[], object]) -> None:
@@ -89,6 +95,8 @@ def _handle(number: int, _: FrameType | None) -> None:
     if not _state.is_stopping:
         _state.is_stopping = True
         _state.on_stop()
+        return
+    if _state.ignores_repeats:
         return
     from kvraft.process.log_output import end_at_once
 

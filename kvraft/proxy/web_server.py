@@ -53,11 +53,16 @@ class Control(Protocol):
         """Does what SIGHUP asks for."""
 
 
-def serve(app: ASGIApp, settings: WebSettings, control: Control | None = None) -> None:
-    """Serves until a signal; ends the process if it cannot."""
+def serve(
+    app: ASGIApp,
+    settings: WebSettings,
+    control: Control | None = None,
+    listening: socket.socket | None = None,
+) -> None:
+    """Serves until a signal; ends the process if it cannot. `listening` replaces `settings.listen`."""
     try:
         shown = WatchedFiles(settings.shown)
-        listening = addresses.listen(settings.listen)
+        listening = listening or addresses.listen(settings.listen)
     except TlsError as error:
         refuse(str(error))
     except addresses.AddressError as error:

@@ -230,6 +230,12 @@ def test_a_further_cell_restarts_no_existing_node() -> None:
 
 
 @needs_helm
+def test_the_gateway_runs_workers() -> None:
+    found = rendered_with("gateway.replicas=1,gateway.workers=4")
+    (gateway,) = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"]
+    assert "--workers=4" in gateway["args"]
+
+
 def test_the_gateway_lists_the_nodes_of_a_second_cell() -> None:
     found = rendered_with("gateway.replicas=1,cells=3,perCell.1.founders=5")
     (gateway,) = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"]

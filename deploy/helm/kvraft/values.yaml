@@ -81,6 +81,7 @@ restore:
 # The HTTP gateway (docs/clients/rest.md). It serves plaintext; terminate TLS at an ingress.
 gateway:
   replicas: 0
+  workers: 1 # processes per pod; each uses up to one core and 80 MiB more, so raise `resources` with it
   origins: [] # allowed CORS origins, such as https://chat.example.org
   # For 10,000 streams: 80 MiB, plus 60 KiB per SSE stream or 80 KiB per WebSocket, plus buffered request bodies.
   resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 1Gi}}

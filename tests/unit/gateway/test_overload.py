@@ -28,7 +28,7 @@ DEVICE = "/v1/users/ann/devices/phone"
 async def serving() -> AsyncIterator[Gateway]:
     async with one_node() as node, asyncio.timeout(60):
         flags = command.make_context("", [f"--endpoints={node.endpoints}", f"--allow-origin={ORIGIN}"]).params
-        del flags["stop_at_eof"]
+        del flags["stop_at_eof"], flags["workers"]
         gateway = application(GatewaySettings(**flags))
         try:
             yield gateway

@@ -47,6 +47,9 @@ spec:
             - --insecure # the ingress terminates TLS
             - --metrics-address=[::]:9601
             - --log-format=json
+            {{- if gt (int .Values.gateway.workers) 1 }}
+            - --workers={{ .Values.gateway.workers }}
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - --ca-file=/etc/kvraft/clients/ca.crt
             {{- end }}

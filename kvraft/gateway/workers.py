@@ -1,0 +1,174 @@
+"""`kvraft gateway --workers N`: a parent process that runs N gateways on one port.
+
+A worker is a new interpreter with the parent's command line, because gRPC does not survive a fork. It
+inherits its listening sockets, which the environment names, and exits when its standard input, a pipe from
+the parent, is closed.
+
+On Linux each worker has its own socket with SO_REUSEPORT, among which the kernel spreads connections evenly.
+The parent opens all of them first, so the worker that starts first does not get every returning client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import ExitStack, suppress
+from typing import NamedTuple
+
+import structlog
+
+from kvraft.gateway import worker_metrics
+from kvraft.process import exit_codes, signals
+from kvraft.process.supervisor import Supervisor
+from kvraft.proxy.web import STOP_GRACE_S
+
+RESTART_S = 1.0
+"""The minimum time between two starts of a worker."""
+MISCONFIGURED_RESTART_S = 5.0
+_STOP_S = 2 * STOP_GRACE_S + 2
+"""Streams and then requests each get the grace period."""
+_BACKLOG = 1_024
+_SOCKETS = "KVRAFT_WORKER_SOCKETS"
+
+_log = structlog.get_logger(__name__)
+
+
+class Sockets(NamedTuple):
+    """The listening sockets of a gateway process."""
+
+    clients: socket.socket
+    metrics: socket.socket | None
+
+
+def become_worker() -> Sockets | None:
+    """Ties this process to its parent and returns the inherited sockets, or None if it is not a worker."""
+    descriptors = os.environ.pop(_SOCKETS, "").split()
+    if not descriptors:
+        return None
+    signals.ignore_repeats()  # terminals and systemd signal the workers too
+    threading.Thread(target=_exit_with_parent, name="kvraft-parent", daemon=True).start()
+    clients, *metrics = (socket.socket(fileno=int(each)) for each in descriptors)
+    return Sockets(clients, metrics[0] if metrics else None)
+
+
+def _exit_with_parent() -> None:
+    os.read(0, 1)
+    os._exit(exit_codes.UNEXPECTED)
+
+
+def supervise(count: int, sockets: Sockets) -> int:
+    """Runs workers until a signal stops them, and returns the exit code. Raises OSError."""
+    return asyncio.run(_Parent(sockets).run(count))
+
+
+class _Parent:
+    def __init__(self, sockets: Sockets) -> None:
+        self._sockets = sockets
+        self._address = sockets.clients.getsockname()
+        self._family = sockets.clients.family
+        if sys.platform == "linux":
+            sockets.clients.close()  # it has shown that no other gateway has the port, even with SO_REUSEPORT
+        self._listening: dict[int, socket.socket] = {}
+        self._processes: dict[int, asyncio.subprocess.Process] = {}
+        self._metrics_ports: dict[int, int] = {}
+        """Like the two above, by the worker's index."""
+        self._stopped = asyncio.Event()
+        self._exit_code = exit_codes.OK
+        self._systemd = Supervisor()
+
+    async def run(self, count: int) -> int:
+        loop = asyncio.get_running_loop()
+        signals.on_stop(lambda: loop.call_soon_threadsafe(self._stopped.set))
+        signals.on_reload(lambda: loop.call_soon_threadsafe(self._signal, signal.SIGHUP))
+        self._listening = {index: self._listen() for index in range(count)}
+        async with asyncio.TaskGroup() as tasks:
+            keepers = [tasks.create_task(self._keep_running(index)) for index in range(count)]
+            if self._sockets.metrics is not None:
+                tasks.create_task(
+                    worker_metrics.serve(self._sockets.metrics, self._metrics_ports, self._stopped)
+                )
+            self._systemd.tell("READY=1")
+            await self._stopped.wait()
+            self._systemd.tell("STOPPING=1")
+            for each in (self._sockets.clients, *self._listening.values()):
+                each.close()
+            self._signal(signal.SIGTERM)
+            await asyncio.wait(keepers, timeout=_STOP_S)
+            self._signal(signal.SIGKILL)
+        return self._exit_code
+
+    def _listen(self) -> socket.socket:
+        if sys.platform != "linux":  # elsewhere SO_REUSEPORT gives all connections to one socket
+            return self._sockets.clients.dup()
+        is_dual_stack = self._family is socket.AF_INET6 and socket.has_dualstack_ipv6()
+        return socket.create_server(
+            self._address,
+            family=self._family,
+            backlog=_BACKLOG,
+            reuse_port=True,
+            dualstack_ipv6=is_dual_stack,
+        )
+
+    def _signal(self, number: int) -> None:
+        for process in self._processes.values():
+            with suppress(ProcessLookupError):
+                process.send_signal(number)
+
+    async def _keep_running(self, index: int) -> None:
+        clock, is_first = asyncio.get_running_loop().time, True
+        while not self._stopped.is_set():
+            due_s = clock() + RESTART_S
+            code = await self._run_worker(index)
+            if code == exit_codes.USAGE and is_first:  # it has printed the reason
+                self._exit_code = code
+                self._stopped.set()
+            if self._stopped.is_set():
+                return
+            _log.error("worker exited; starting another", worker=index, exit_code=code)
+            if code in (exit_codes.USAGE, None):  # the next one may fail too, so let the others take over
+                if index in self._listening:
+                    self._listening.pop(index).close()
+                due_s = clock() + MISCONFIGURED_RESTART_S
+            is_first = False
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(due_s):
+                    await self._stopped.wait()
+
+    async def _run_worker(self, index: int) -> int | None:
+        """Returns its exit code, or None if it could not be started."""
+        try:
+            process = await self._start(index)
+        except OSError as error:
+            _log.error("cannot start a worker", worker=index, error=str(error))
+            return None
+        self._processes[index] = process
+        _log.info("worker started", worker=index, pid=process.pid)
+        if self._stopped.is_set():
+            process.kill()
+        try:
+            return await process.wait()
+        finally:
+            del self._processes[index]
+            self._metrics_ports.pop(index, None)
+
+    async def _start(self, index: int) -> asyncio.subprocess.Process:
+        if index not in self._listening:
+            self._listening[index] = self._listen()
+        descriptors = [self._listening[index].fileno()]
+        with ExitStack() as stack:
+            if self._sockets.metrics is not None:
+                metrics = stack.enter_context(socket.create_server((worker_metrics.HOST, 0)))
+                self._metrics_ports[index] = metrics.getsockname()[1]
+                descriptors.append(metrics.fileno())
+            return await asyncio.create_subprocess_exec(
+                sys.executable,
+                *sys.orig_argv[1:],
+                stdin=subprocess.PIPE,
+                env={**os.environ, _SOCKETS: " ".join(map(str, descriptors))},
+                pass_fds=descriptors,
+            )
