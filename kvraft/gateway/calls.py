@@ -49,7 +49,7 @@ class Shared:
     cells: Multiplexer = field(init=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams))
+        object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams, self.slots))
 
 
 class Call:

@@ -89,18 +89,22 @@ class Slots:
     def refuse_now(self, token: str, request: Hashable, kind: Kind) -> int | None:
         """Records the refusal of a request whose queue is full, and returns its retry delay in milliseconds.
         Returns None for an early retry, which must call `Slot.acquire` to be held."""
-        key = hash((token, request))
-        if self._retry_at_s.get(key, 0.0) > asyncio.get_running_loop().time():
+        if self.is_early(token, request):
             return None
         kind = self._kind_for(token, kind, self._outstanding.get(token, 0))
-        return self._note_refusal(key, self.admission.refuse_now(kind))
+        return self.note_refusal(token, request, self.admission.refuse_now(kind))
 
     def _kind_for(self, token: str, kind: Kind, others: int) -> Kind:
         return Kind.BULK if others >= OUTSTANDING_MAX or hash(token) in self._stalled_callers else kind
 
-    def _note_refusal(self, key: int, retry_after_s: float) -> int:
+    def is_early(self, token: str, request: Hashable) -> bool:
+        """Returns whether a refused request has returned before its retry delay was over."""
+        return self._retry_at_s.get(hash((token, request)), 0.0) > asyncio.get_running_loop().time()
+
+    def note_refusal(self, token: str, request: Hashable, retry_after_s: float) -> int:
+        """Records a refusal, and returns its retry delay in milliseconds."""
         self.refused += 1
-        _remember(self._retry_at_s, key, asyncio.get_running_loop().time() + retry_after_s)
+        _remember(self._retry_at_s, hash((token, request)), asyncio.get_running_loop().time() + retry_after_s)
         return math.ceil(retry_after_s * 10) * 100  # few distinct values, so that responses can be cached
 
     async def _wait(self, token: str, request: Hashable, kind: Kind, timeout_s: float | None) -> None:
@@ -132,7 +136,7 @@ class Slots:
             self.admission.release(is_completed=False)  # the event loop lags
             retry_after_s = RETRY_S_MIN
         if retry_after_s is not None:
-            raise Overloaded(self._note_refusal(key, retry_after_s))
+            raise Overloaded(self.note_refusal(token, request, retry_after_s))
 
     async def _hold(self, seconds: float) -> None:
         if len(self.held) < HELD_MAX and not self._is_stopping:

@@ -86,14 +86,9 @@ class Admission:
         start: Callable[[], None],
         refuse: Callable[[float], None],
         *,
-        is_new: bool = False,
         kind: Kind = Kind.ORDINARY,
     ) -> None:
-        """Calls either `start()` or `refuse(retry_after_s)`, now or later. Each start needs a `release`.
-
-        `is_new` is short for `kind=Kind.SET_UP`.
-        """
-        kind = Kind.SET_UP if is_new else kind
+        """Calls either `start()` or `refuse(retry_after_s)`, now or later. Each start needs a `release`."""
         if self.try_acquire():
             start()
         elif self.is_full(kind):

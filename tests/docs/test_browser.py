@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import os
 import signal
 import time
@@ -11,8 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness import Cluster, restore, run, tls_flags
-from tests.docs.messenger import NEEDS_CHROMIUM, NGINX, Device, Site, expect
+from tests.cluster.fronts import secured_front
+from tests.cluster.harness import PATIENCE_S, Cluster, restore, run, tls_flags
+from tests.docs.blocks import ROOT, blocks_of
+from tests.docs.messenger import NEEDS_CHROMIUM, NGINX, Browser, Device, Site, expect
 
 pytestmark = NEEDS_CHROMIUM
 LIFETIME_S = 10
@@ -148,5 +151,20 @@ def test_chat_without_auth_survives_a_restore(tmp_path: Path) -> None:
             async with restored:
                 await chat.check()
                 await chat.see_each_other_online()
+
+    asyncio.run(story())
+
+
+def test_the_example_of_the_device_protocol(tmp_path: Path) -> None:
+    (block,) = blocks_of(ROOT / "docs" / "clients" / "devices.md")
+
+    async def story() -> None:
+        async with Cluster(tmp_path, nodes=1, auth=True) as cluster, AsyncExitStack() as stack:
+            gateway = stack.enter_context(secured_front(cluster))
+            page = await (await Browser.launch(stack)).new_page()
+            await page.goto(f"http://{gateway.address}/livez")
+            script = f"(token) => new Promise((show) => {{ {block.code} }})"
+            message = await asyncio.wait_for(page.evaluate(script, cluster.user_token("bob")), PATIENCE_S)
+            assert (message["senderId"], base64.b64decode(message["payload"])) == ("bob", b"hello")
 
     asyncio.run(story())

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import OrderedDict, deque
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
@@ -23,7 +24,8 @@ from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
-from kvraft.proxy.admission import Admission
+from kvraft.gateway.slots import kind_of
+from kvraft.proxy.admission import Admission, Kind
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.problems import as_node
 from kvraft.proxy.routing import Nodes
@@ -51,6 +53,8 @@ class Owner(Protocol):
     detached: dict[Handle, float]
 
     def relocate(self, connection: Handle) -> None: ...
+
+    def refuse(self, token: str, retry_after_s: float, fail: Callable[[Exception], None]) -> None: ...
 
     async def reconsider(self, cell: CellStream) -> None: ...
 
@@ -85,7 +89,7 @@ class CellStream:
             self.task = asyncio.create_task(self._run())
         if connection.is_new:
             self.admission.submit(
-                partial(self._admit, connection), partial(self._refuse, connection), is_new=True
+                partial(self._admit, connection), partial(self._refuse, connection), kind=Kind.SET_UP
             )
         else:
             self._wait(connection)
@@ -99,7 +103,7 @@ class CellStream:
 
     def _refuse(self, connection: Handle, retry_after_s: float) -> None:
         if connection.cell is self:
-            connection.end(failures.overloaded(retry_after_s))
+            self._owner.refuse(connection.token, retry_after_s, connection.end)
 
     def _wait(self, connection: Handle) -> None:
         self._waiting[connection] = None
@@ -142,6 +146,8 @@ class CellStream:
     def submit(self, call: PendingCall) -> None:
         """Sends a call once its connection is open and it is admitted."""
         connection = call.connection
+        if call.is_refused:
+            return
         if not connection.is_open:
             if connection in self._waiting:
                 self._waiting.move_to_end(connection, last=False)
@@ -149,7 +155,8 @@ class CellStream:
             self._send(call)
         else:
             call.slot = ticket = object()
-            self.admission.submit(partial(self._start, call, ticket), partial(self._reject, call, ticket))
+            start, reject = partial(self._start, call, ticket), partial(self._reject, call, ticket)
+            self.admission.submit(start, reject, kind=kind_of(call.method.name))
 
     def _start(self, call: PendingCall, ticket: object) -> None:
         if call.slot is ticket and call.connection.is_open:
@@ -159,7 +166,8 @@ class CellStream:
 
     def _reject(self, call: PendingCall, ticket: object, retry_after_s: float) -> None:
         if call.slot is ticket:
-            call.fail(failures.overloaded(retry_after_s))
+            call.is_refused = True
+            self._owner.refuse(call.connection.token, retry_after_s, call.fail)
 
     def _send(self, call: PendingCall) -> None:
         call.slot, call.is_sent, self._slots[call] = self, True, time.monotonic()

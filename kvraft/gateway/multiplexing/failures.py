@@ -7,11 +7,10 @@ import random
 from google.rpc import status_pb2
 
 from kvraft.api.errors import RequestError
-from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, ResourceExhausted
 from kvraft.client.wire.endpoint import failed
 from kvraft.client.wire.status import CODES, error_from_status
-from kvraft.proxy.problems import as_node
+from kvraft.proxy.problems import Overloaded, as_node
 from kvraft.v1.device_pb2 import DeviceError
 from kvraft.wire.status import DETAILS_TRAILER, code_number
 
@@ -25,19 +24,13 @@ def from_node(encoded_status: bytes, method: str, *, writes: bool) -> KvraftErro
     return error_from_status(error, call=method, writes=writes, endpoint="a node")
 
 
-def overloaded(retry_after_s: float) -> RequestError:
-    """Returns the refusal of admission control."""
-    message = "the service is overloaded; nothing was applied; retry later"
-    return RequestError(Reason.OVERLOADED, message, retry_after_ms=round(retry_after_s * 1_000))
-
-
 def device_error(error: Exception, *, is_in_doubt: bool = False) -> DeviceError:
     """`is_in_doubt`: a write may have been applied, whatever the error says."""
     public = as_node(error, in_flight=is_in_doubt)
     retry_after_ms = public.retry_after_ms or 0
     if public.reason.code == "UNAVAILABLE":  # many devices fail together, and must not return together
         retry_after_ms = random.randint(*_TRANSIENT_RETRY_MS)
-    elif isinstance(error, RequestError):
+    elif isinstance(error, Overloaded | RequestError):
         retry_after_ms = error.retry_after_ms or 0
     elif isinstance(error, ResourceExhausted) and error.retry_after_s:
         retry_after_ms = round(error.retry_after_s * 1_000)

@@ -38,6 +38,7 @@ class PendingCall:
         "call_id",
         "connection",
         "is_in_doubt",
+        "is_refused",
         "is_sent",
         "method",
         "on_failure",
@@ -63,12 +64,15 @@ class PendingCall:
         """Whether the node that has the connection's handle open was given it."""
         self.is_in_doubt = False
         """Whether an earlier attempt may have been applied."""
+        self.is_refused = False
+        """Whether admission control has refused it. Later calls may have been sent since."""
         self.slot: object = None
         """Its place in the admission control of its cell, while it has one."""
 
     def fail(self, error: Exception) -> None:
-        """Makes an error its result."""
-        self.on_failure(self, error)
+        """Makes an error its result, unless it has one."""
+        if self.call_id in self.connection.calls:
+            self.on_failure(self, error)
 
     @property
     def may_be_applied(self) -> bool:

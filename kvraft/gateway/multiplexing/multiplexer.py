@@ -5,21 +5,25 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections.abc import Callable
 from itertools import takewhile
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.gateway.multiplexing.cell_stream import CellStream
-from kvraft.gateway.multiplexing.handle import Handle, PendingCall
+from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.slots import Slots
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.pool import headers_for
+from kvraft.proxy.problems import Overloaded
 from kvraft.proxy.routing import Nodes
 
 OUTAGE_S = 30.0
 """How long an established connection stays open without a leader."""
 RELOCATION_S = 0.1
 """Between attempts while a shard is moving."""
+HOLD_S = 0.5
 _TICK_S = 0.25
 _KEY_BYTES = 32
 
@@ -27,9 +31,10 @@ _KEY_BYTES = 32
 class Multiplexer:
     """All devices of one gateway process."""
 
-    def __init__(self, backend: Backend, streams: OpenStreams) -> None:
+    def __init__(self, backend: Backend, streams: OpenStreams, slots: Slots) -> None:
         self._backend = backend
         self._open_streams = streams
+        self._slots = slots
         self.key = secrets.token_bytes(_KEY_BYTES)
         self.calls: dict[PendingCall, None] = {}
         """Oldest first."""
@@ -64,6 +69,16 @@ class Multiplexer:
             self._cells[nodes] = CellStream(self, nodes)
         return self._cells[nodes]
 
+    def refuse(self, token: str, retry_after_s: float, fail: Callable[[Exception], None]) -> None:
+        """Reports a refusal of admission control. A device that has not waited for its last retry delay
+        hears of it later, so that it cannot keep this process busy with refusals."""
+        is_early = self._slots.is_early(token, METHOD)
+        error = Overloaded(self._slots.note_refusal(token, METHOD, retry_after_s))
+        if is_early:
+            asyncio.get_running_loop().call_later(HOLD_S, fail, error)
+        else:
+            fail(error)
+
     def relocate(self, connection: Handle) -> None:
         """Opens a connection's handle again, after a refresh of the shard map."""
         if connection.cell is not None:
@@ -95,9 +110,8 @@ class Multiplexer:
     def _tick(self) -> None:
         now_s, timeout_s = time.monotonic(), self._backend.timeout_s
         for call in list(takewhile(lambda each: now_s - each.began_s >= timeout_s, self.calls)):
-            if call in self.calls:
-                reason = Reason.OUTCOME_UNKNOWN if call.may_be_applied else Reason.NO_LEADER
-                call.fail(RequestError.of(reason, "the cluster did not respond in time"))
+            reason = Reason.OUTCOME_UNKNOWN if call.may_be_applied else Reason.NO_LEADER
+            call.fail(RequestError.of(reason, "the cluster did not respond in time"))
         for connection, since_s in list(self.detached.items()):
             if now_s - since_s >= (timeout_s if connection.is_new else OUTAGE_S):
                 reason = Reason.SHARD_MOVED if connection.is_misplaced else Reason.NO_LEADER
