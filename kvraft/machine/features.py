@@ -46,3 +46,5 @@ GATEWAY_LEASES = 3
 """Each cell holds leases for gateways, and the sessions of any lease end in small steps."""
 UNREAD_COUNTS = 3
 """Direct conversations store their unread counts and each user's sum, and groups `Thread.messages_from`."""
+BATCHED_PROPOSALS = 3
+"""The nodes of all cells serve `ProposeAll`, and a send with foreign rows need not be in a list."""

@@ -26,6 +26,6 @@ cdef class Machine:
     @cython.locals(space=KvSpace, users=UserSpace)
     cdef _execute_owned(self, command, term)
     @cython.locals(space=KvSpace, users=UserSpace, result=object)
-    cdef Answer _execute_plain(self, command)
+    cdef Answer _execute_plain(self, command, whole)
     cdef _spend(self, long long work)
     cdef Answer _finish(self, KvSpace space, result, changed)

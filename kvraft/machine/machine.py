@@ -215,7 +215,7 @@ class Machine:
         if command.HasField("list"):
             answer = yield from self._execute_list(data, command.list, term)
         elif (scanned := plain.of_command(data, 1)[0]) is not None:
-            answer = self._execute_plain(scanned)
+            answer = self._execute_plain(scanned, command)
         else:
             done = self._execute(command, term)
             answer = done if isinstance(done, Answer) else (yield from done)
@@ -255,7 +255,11 @@ class Machine:
             if self.allowance <= 0:
                 yield from self._pause()
             before = self._work
-            done = self._execute(parsed[position], term) if scanned is None else self._execute_plain(scanned)
+            done = (
+                self._execute(parsed[position], term)
+                if scanned is None
+                else self._execute_plain(scanned, None)
+            )
             answer = done if isinstance(done, Answer) else (yield from done)
             answers.append(answer)
             left -= self._work - before
@@ -263,8 +267,8 @@ class Machine:
                 answer_bytes_left -= returned_bytes(answer.result)
         return Answer(self.revision, ListResult(tuple(answers)))
 
-    def _execute_plain(self, command: plain.Plain) -> Answer:
-        """Executes a command as `_execute` would."""
+    def _execute_plain(self, command: plain.Plain, whole: command_pb2.Command | None) -> Answer:
+        """Executes a command as `_execute` would. Only a `whole` one, outside a list, has foreign rows."""
         if self.shards is not None and (
             refused := routing.refusal_of_plain(self.shards, command, self._has_request_id)
         ):
@@ -276,6 +280,8 @@ class Machine:
         users = self._users(space)
         result: Result
         if isinstance(command, plain.Outgoing):
+            if self.shards is not None and whole is not None and whole.foreign_revision:
+                foreign.attach(users, self.shards, whole)
             result = sends.send_plain(users, command)
         else:
             response = acknowledgements.apply(users, command, [])

@@ -163,7 +163,7 @@ class Applying:
         if machine.touched.lost_shards:
             replica.queue_waiters.wake_all()
             replica.watches.presence.mark_all()
-        if machine.touched.cells:
+        if machine.touched.cells or machine.touched.posted or machine.touched.received:
             self.on_cells_changed(machine.touched)
         if machine.touched.erased:
             replica.upkeep.erasures.applied(machine.touched.erased, machine.clock_ms)

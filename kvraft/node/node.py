@@ -163,7 +163,7 @@ class Node:
             on_outcome=on_outcome,
         )
         # A routed write gathers once its task has submitted it. An earlier turn would split the batch.
-        if not self.cells.is_sharded:
+        if self.replica.proposals.has_waiting or not self.cells.is_sharded:
             self.gather()
         try:
             return await done

@@ -7,18 +7,20 @@ from itertools import chain
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.internal.v1.cell_peer_pb2 import CellReply, ProposeResponse
+from kvraft.internal.v1.cell_peer_pb2 import CellReply, ProposeAllResponse, ProposeResponse
 from kvraft.machine.answers import decode_answer, encode_answer
 from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.node.cells.host import Proposed
 
 
 def _parts(answer: Answer) -> tuple[Answer, ...]:
     return answer.result.answers if isinstance(answer.result, ListResult) else (answer,)
 
 
-def encode(answer: Answer) -> ProposeResponse:
-    """Returns the response that carries a result."""
-    response = ProposeResponse(answer=encode_answer(answer))
+def encode(answer: Answer, response: ProposeResponse | None = None) -> ProposeResponse:
+    """Returns the response that carries a result, which is `response` if one is given."""
+    response = ProposeResponse() if response is None else response
+    response.answer = encode_answer(answer)
     for position, part in enumerate(_parts(answer)):
         if isinstance(failed := part.result, Failed) and (failed.name or failed.metadata):
             response.details.add(
@@ -36,6 +38,29 @@ def decode(response: ProposeResponse) -> Answer:
         metadata = tuple(zip(detail.metadata[::2], detail.metadata[1::2], strict=True))
         part.result = replace(part.result, name=detail.name, metadata=metadata)
     return answer
+
+
+def encode_all(results: list[Proposed]) -> ProposeAllResponse:
+    """Returns the response that carries the outcomes of several commands."""
+    response = ProposeAllResponse()
+    for outcome, last_entry in results:
+        encoded = response.results.add(last_entry=last_entry).response
+        if isinstance(outcome, RequestError):
+            fill_error(encoded.reply, outcome)
+        else:
+            encode(outcome, encoded)
+    return response
+
+
+def decode_all(response: ProposeAllResponse) -> list[Proposed]:
+    """Returns the outcomes in a response."""
+    return [
+        Proposed(
+            error_of(each.response.reply) or decode(each.response),
+            each.last_entry if each.HasField("last_entry") else None,
+        )
+        for each in response.results
+    ]
 
 
 def fill_error(reply: CellReply, error: RequestError) -> None:

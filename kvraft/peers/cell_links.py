@@ -21,6 +21,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import directory
 from kvraft.machine.results import Answer
 from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.host import Proposed
 from kvraft.node.cells.retry import PATIENCE_S
 from kvraft.node.cells.tunnel import Tunnel
 from kvraft.peers import cell_answers, cell_tunnel, channels
@@ -77,6 +78,9 @@ class CellLinks:
     ) -> Answer:
         request = cell_peer_pb2.ProposeRequest(command=command, grows_state=grows_state, trace_parents=traces)
         return cell_answers.decode(await self.call(cell_id, "Propose", request, changes_state=True))
+
+    async def propose_all(self, cell_id: int, request: cell_peer_pb2.ProposeAllRequest) -> list[Proposed]:
+        return cell_answers.decode_all(await self.call(cell_id, "ProposeAll", request, changes_state=True))
 
     async def read_rows(
         self, cell_id: int, request: cell_peer_pb2.ReadRowsRequest

@@ -14,6 +14,7 @@ import grpc.aio
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_peer_pb2, cell_peer_pb2_grpc
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
@@ -54,6 +55,18 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             return cell_answers.encode(answer)
 
         return await self._serve(request.envelope, propose, cell_peer_pb2.ProposeResponse)
+
+    async def ProposeAll(self, request: cell_peer_pb2.ProposeAllRequest, _context: Any) -> Any:
+        async def propose() -> cell_peer_pb2.ProposeAllResponse:
+            if not self._node.cells.is_sharded:
+                raise RequestError.of(Reason.NO_LEADER, "this node has not joined the cluster yet")
+            proposals = request.proposals
+            if not proposals or any(max(each.source, each.destination) >= SHARDS for each in proposals):
+                raise RequestError.of(Reason.INVALID_ARGUMENT, "the call has no commands or an unknown shard")
+            self._check_commands([each.command for each in proposals], self._node.term)
+            return cell_answers.encode_all(await self._node.cells.endpoint.propose_all(request))
+
+        return await self._serve(request.envelope, propose, cell_peer_pb2.ProposeAllResponse)
 
     async def ReadRows(self, request: cell_peer_pb2.ReadRowsRequest, _context: Any) -> Any:
         endpoint = self._node.cells.endpoint

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -16,6 +17,7 @@ from kvraft.machine.users.core import outbox, previews
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.media import media_rows, media_shares
 from kvraft.machine.users.queues import queues
+from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.v1 import contact_pb2, group_pb2, history_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.cells.cluster import apply_entry
@@ -334,3 +336,70 @@ async def test_concurrent_sends_do_not_each_deliver_the_others_copies(chat: Chat
     await asyncio.gather(*map(send_later, range(count)))
     assert len(await chat.history(ANN, BOB)) == count
     assert count * size_bytes <= proposed[0] < 2.2 * count * size_bytes  # once urgently, once by the courier
+
+
+def stored(site: Site, cell_id: int, user: str, peer: str) -> list[str]:
+    """Returns the history that a cell has applied, without the deliveries that a read would make."""
+    found = conversations.find(site.node(cell_id).state, history_rows.direct(user, peer))
+    return [conversations.shown(each).message.message_id for each in found.entries()] if found else []
+
+
+@chatting
+async def test_end_users_in_one_cell_share_their_calls_to_another(chat: Chat) -> None:
+    site, calls = chat.site, []
+    for cell_id in (1, 2):
+        links = site.node(cell_id).cells.links
+        links._call = partial(
+            lambda call, cell, *rest, **options: calls.append(cell) or call(cell, *rest, **options),
+            links._call,
+        )
+
+    async def send_own(number: int) -> None:
+        command = send(CY, str(number), BOB, keep_history=True)
+        command.principal = f"user:{number}"
+        assert succeeded(await site.write(1, command))
+        assert str(number) in stored(site, 1, BOB, CY), "the sender has its copy when it is answered"
+
+    await asyncio.gather(*map(send_own, range(50)))
+    assert len(calls) <= 4, "the sends go in one call, and the copies return in a few"
+
+
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_reply_from_the_senders_leader_follows_the_question(is_held: bool) -> None:
+    async def story(site: Site) -> None:
+        chat = Chat(site)
+        if is_held:
+            await chat.hold()
+        for number in range(6):
+            for label in map(str, range(10 * (number == 1))):  # the revisions of the two cells drift apart
+                await site.apply(1, register_device={"user_id": BOB, "device_id": "phone", "label": label})
+            cell_id, sender, to = (1, BOB, CY) if number % 2 else (2, CY, BOB)
+            assert succeeded(await site.write(cell_id, send(to, str(number), sender, keep_history=True)))
+            assert str(number) in await chat.history(sender, to)
+        await chat.settle()
+        assert await chat.history(BOB, CY) == await chat.history(CY, BOB) == list("012345")
+
+    on_three_cells(story)
+
+
+@pytest.mark.parametrize("obstacle", ["", "election", "move", "waiting receipt"])
+def test_the_sends_of_one_device_keep_their_order(obstacle: str) -> None:
+    async def story(site: Site) -> None:
+        chat, options, names = Chat(site), ListOptions(order=Order()), [str(each) for each in range(60)]
+        if obstacle == "waiting receipt":
+            await chat.send(CY, BOB, "question")
+            await chat.hold()
+            await site.apply(1, mark_read={"user_id": BOB, "peer_id": CY, "through_revision": 1 << 40})
+        moving = asyncio.create_task(site.move(CY, 0 if obstacle == "move" else 2))
+        writes = []
+        for name in names:
+            if obstacle == "election" and name == "0":
+                site.world.cells[2].elect(0.3)
+            command = send(CY, name, BOB, keep_history=name != "1")
+            writes.append(site.write(1, command, options=options))
+            await asyncio.sleep(site.world.chance.choice((0, 0, 0.06)))
+        assert all(map(succeeded, await asyncio.gather(*writes)))
+        await moving
+        assert [each for each in site.queue(CY) if each in names] == names
+
+    on_three_cells(story)

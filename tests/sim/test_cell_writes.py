@@ -12,6 +12,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Failed
 from kvraft.node.cells import router
+from kvraft.node.cells.single_writes import SingleWrites
 from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.v1 import push_pb2
 from tests.sim.cells.cluster import Node, SimulatedCells
@@ -202,13 +203,16 @@ def test_an_acknowledgement_succeeds_only_if_it_reaches_all_of_its_cells() -> No
     on_three_cells(story)
 
 
-@pytest.mark.parametrize("broken", ["_new_part", "_due", "_list_of"])
+@pytest.mark.parametrize("broken", ["_new_part", "_due", "_list_of", "_route", "_on_applied_elsewhere"])
 def test_a_bug_in_routing_fails_only_its_write(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_list = hasattr(router.Write, broken)
+
     async def story(site: Site) -> None:
+        command = send(site.user(2), "1")
         with monkeypatch.context() as patch:
             patch.delattr(SimulatedCells, "report")  # which ends a simulation at any bug
-            patch.setattr(router.Write, broken, lambda *_: 1 / 0)
-            error = await site.write(1, send(site.user(2), "1"))
+            patch.setattr(router.Write if is_list else SingleWrites, broken, lambda *_: 1 / 0)
+            error = await site.write(1, batch(command) if is_list else command)
         assert isinstance(error, RequestError)
         assert error.reason is Reason.INTERNAL
         assert succeeded(await site.write(1, send(site.user(2), "2")))

@@ -27,7 +27,7 @@ from kvraft.v1 import cell_pb2 as kvraft_dot_v1_dot_cell__pb2
 from kvraft.v1 import cluster_pb2 as kvraft_dot_v1_dot_cluster__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"kvraft/internal/v1/cell_peer.proto\x12\x12kvraft.internal.v1\x1a\x1dkvraft/internal/v1/cell.proto\x1a\x14kvraft/v1/cell.proto\x1a\x17kvraft/v1/cluster.proto\"E\n\x0c\x43\x65llEnvelope\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0e\n\x06secret\x18\x02 \x01(\x0c\x12\x14\n\x0c\x63luster_name\x18\x03 \x01(\t\"C\n\tCellError\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x15\n\rmaybe_applied\x18\x03 \x01(\x08\"Q\n\tCellReply\x12,\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellError\x12\x16\n\x0eleader_address\x18\x02 \x01(\t\"\x81\x01\n\x0eProposeRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\x0c\x12\x13\n\x0bgrows_state\x18\x03 \x01(\x08\x12\x15\n\rtrace_parents\x18\x04 \x03(\t\"\xc8\x01\n\x0fProposeResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x0e\n\x06\x61nswer\x18\x02 \x01(\x0c\x12;\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32*.kvraft.internal.v1.ProposeResponse.Detail\x1a:\n\x06\x44\x65tail\x12\x10\n\x08position\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08metadata\x18\x03 \x03(\t\"\xed\x01\n\x0fReadRowsRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0c\n\x04keys\x18\x02 \x03(\x0c\x12\x39\n\x06ranges\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsRequest.Range\x12\x18\n\x10without_contents\x18\x04 \x01(\x08\x1a\x43\n\x05Range\x12\r\n\x05start\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x0c\x12\x0f\n\x07reverse\x18\x03 \x01(\x08\x12\r\n\x05limit\x18\x04 \x01(\r\"\xfa\x01\n\x10ReadRowsResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12*\n\x04rows\x18\x02 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\x38\n\x05pages\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsResponse.Page\x12\x10\n\x08revision\x18\x04 \x01(\x04\x1a@\n\x04Page\x12*\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\x0c\n\x04more\x18\x02 \x01(\x08\"E\n\x0f\x44\x65scribeRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\"\x9b\x01\n\x10\x44\x65scribeResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12%\n\x06status\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.CellStatus\x12\x0e\n\x06joined\x18\x03 \x01(\x08\x12\"\n\x07members\x18\x04 \x03(\x0b\x32\x11.kvraft.v1.Member\"\xf3\x02\n\rTunnelRequest\x12:\n\x07opening\x18\x01 \x01(\x0b\x32).kvraft.internal.v1.TunnelRequest.Opening\x12\x14\n\x07request\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x0f\n\x07is_last\x18\x03 \x01(\x08\x12\x15\n\rrenewed_token\x18\x04 \x01(\t\x12\x15\n\rhas_client_id\x18\x05 \x01(\x08\x1a\xc4\x01\n\x07Opening\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x14\n\x0cneeds_leader\x18\x03 \x01(\x08\x12\x12\n\nconnection\x18\x04 \x01(\t\x12\r\n\x05token\x18\x05 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x06 \x01(\t\x12\x10\n\x08is_local\x18\x07 \x01(\x08\x12\x15\n\rtrace_parents\x18\x08 \x03(\tB\n\n\x08_request\"\x9a\x01\n\x0eTunnelResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x16\n\x0ewants_requests\x18\x02 \x01(\x08\x12\x15\n\x08response\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x12\x13\n\x06status\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x42\x0b\n\t_responseB\t\n\x07_status\"j\n\x0fHandOverRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x12\x12\n\nmember_ids\x18\x03 \x03(\t\"v\n\x10HandOverResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x11\n\taccepting\x18\x02 \x01(\r\x12\x10\n\x08\x62locking\x18\x03 \x01(\r\x12\x0f\n\x07reached\x18\x04 \x01(\r\"C\n\rBackUpRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\"L\n\x0e\x42\x61\x63kUpResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x0c\n\x04part\x18\x02 \x01(\x0c\x32\x92\x04\n\x0f\x43\x65llPeerService\x12R\n\x07Propose\x12\".kvraft.internal.v1.ProposeRequest\x1a#.kvraft.internal.v1.ProposeResponse\x12U\n\x08ReadRows\x12#.kvraft.internal.v1.ReadRowsRequest\x1a$.kvraft.internal.v1.ReadRowsResponse\x12U\n\x08\x44\x65scribe\x12#.kvraft.internal.v1.DescribeRequest\x1a$.kvraft.internal.v1.DescribeResponse\x12S\n\x06Tunnel\x12!.kvraft.internal.v1.TunnelRequest\x1a\".kvraft.internal.v1.TunnelResponse(\x01\x30\x01\x12U\n\x08HandOver\x12#.kvraft.internal.v1.HandOverRequest\x1a$.kvraft.internal.v1.HandOverResponse\x12Q\n\x06\x42\x61\x63kUp\x12!.kvraft.internal.v1.BackUpRequest\x1a\".kvraft.internal.v1.BackUpResponse0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"kvraft/internal/v1/cell_peer.proto\x12\x12kvraft.internal.v1\x1a\x1dkvraft/internal/v1/cell.proto\x1a\x14kvraft/v1/cell.proto\x1a\x17kvraft/v1/cluster.proto\"E\n\x0c\x43\x65llEnvelope\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0e\n\x06secret\x18\x02 \x01(\x0c\x12\x14\n\x0c\x63luster_name\x18\x03 \x01(\t\"C\n\tCellError\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x15\n\rmaybe_applied\x18\x03 \x01(\x08\"Q\n\tCellReply\x12,\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellError\x12\x16\n\x0eleader_address\x18\x02 \x01(\t\"\x81\x01\n\x0eProposeRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\x0c\x12\x13\n\x0bgrows_state\x18\x03 \x01(\x08\x12\x15\n\rtrace_parents\x18\x04 \x03(\t\"\xc8\x01\n\x0fProposeResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x0e\n\x06\x61nswer\x18\x02 \x01(\x0c\x12;\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32*.kvraft.internal.v1.ProposeResponse.Detail\x1a:\n\x06\x44\x65tail\x12\x10\n\x08position\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08metadata\x18\x03 \x03(\t\"\xf8\x01\n\x11ProposeAllRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x41\n\tproposals\x18\x02 \x03(\x0b\x32..kvraft.internal.v1.ProposeAllRequest.Proposal\x1al\n\x08Proposal\x12\x0f\n\x07\x63ommand\x18\x01 \x01(\x0c\x12\x13\n\x0bgrows_state\x18\x02 \x01(\x08\x12\x15\n\rtrace_parents\x18\x03 \x03(\t\x12\x0e\n\x06source\x18\x04 \x01(\r\x12\x13\n\x0b\x64\x65stination\x18\x05 \x01(\r\"\xeb\x01\n\x12ProposeAllResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12>\n\x07results\x18\x02 \x03(\x0b\x32-.kvraft.internal.v1.ProposeAllResponse.Result\x1ag\n\x06Result\x12\x35\n\x08response\x18\x01 \x01(\x0b\x32#.kvraft.internal.v1.ProposeResponse\x12\x17\n\nlast_entry\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\r\n\x0b_last_entry\"\xed\x01\n\x0fReadRowsRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0c\n\x04keys\x18\x02 \x03(\x0c\x12\x39\n\x06ranges\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsRequest.Range\x12\x18\n\x10without_contents\x18\x04 \x01(\x08\x1a\x43\n\x05Range\x12\r\n\x05start\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x0c\x12\x0f\n\x07reverse\x18\x03 \x01(\x08\x12\r\n\x05limit\x18\x04 \x01(\r\"\xfa\x01\n\x10ReadRowsResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12*\n\x04rows\x18\x02 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\x38\n\x05pages\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsResponse.Page\x12\x10\n\x08revision\x18\x04 \x01(\x04\x1a@\n\x04Page\x12*\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\x0c\n\x04more\x18\x02 \x01(\x08\"E\n\x0f\x44\x65scribeRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\"\x9b\x01\n\x10\x44\x65scribeResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12%\n\x06status\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.CellStatus\x12\x0e\n\x06joined\x18\x03 \x01(\x08\x12\"\n\x07members\x18\x04 \x03(\x0b\x32\x11.kvraft.v1.Member\"\xf3\x02\n\rTunnelRequest\x12:\n\x07opening\x18\x01 \x01(\x0b\x32).kvraft.internal.v1.TunnelRequest.Opening\x12\x14\n\x07request\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x0f\n\x07is_last\x18\x03 \x01(\x08\x12\x15\n\rrenewed_token\x18\x04 \x01(\t\x12\x15\n\rhas_client_id\x18\x05 \x01(\x08\x1a\xc4\x01\n\x07Opening\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x14\n\x0cneeds_leader\x18\x03 \x01(\x08\x12\x12\n\nconnection\x18\x04 \x01(\t\x12\r\n\x05token\x18\x05 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x06 \x01(\t\x12\x10\n\x08is_local\x18\x07 \x01(\x08\x12\x15\n\rtrace_parents\x18\x08 \x03(\tB\n\n\x08_request\"\x9a\x01\n\x0eTunnelResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x16\n\x0ewants_requests\x18\x02 \x01(\x08\x12\x15\n\x08response\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x12\x13\n\x06status\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x42\x0b\n\t_responseB\t\n\x07_status\"j\n\x0fHandOverRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x12\x12\n\nmember_ids\x18\x03 \x03(\t\"v\n\x10HandOverResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x11\n\taccepting\x18\x02 \x01(\r\x12\x10\n\x08\x62locking\x18\x03 \x01(\r\x12\x0f\n\x07reached\x18\x04 \x01(\r\"C\n\rBackUpRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\"L\n\x0e\x42\x61\x63kUpResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x0c\n\x04part\x18\x02 \x01(\x0c\x32\xef\x04\n\x0f\x43\x65llPeerService\x12R\n\x07Propose\x12\".kvraft.internal.v1.ProposeRequest\x1a#.kvraft.internal.v1.ProposeResponse\x12[\n\nProposeAll\x12%.kvraft.internal.v1.ProposeAllRequest\x1a&.kvraft.internal.v1.ProposeAllResponse\x12U\n\x08ReadRows\x12#.kvraft.internal.v1.ReadRowsRequest\x1a$.kvraft.internal.v1.ReadRowsResponse\x12U\n\x08\x44\x65scribe\x12#.kvraft.internal.v1.DescribeRequest\x1a$.kvraft.internal.v1.DescribeResponse\x12S\n\x06Tunnel\x12!.kvraft.internal.v1.TunnelRequest\x1a\".kvraft.internal.v1.TunnelResponse(\x01\x30\x01\x12U\n\x08HandOver\x12#.kvraft.internal.v1.HandOverRequest\x1a$.kvraft.internal.v1.HandOverResponse\x12Q\n\x06\x42\x61\x63kUp\x12!.kvraft.internal.v1.BackUpRequest\x1a\".kvraft.internal.v1.BackUpResponse0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -46,32 +46,40 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PROPOSERESPONSE']._serialized_end=692
   _globals['_PROPOSERESPONSE_DETAIL']._serialized_start=634
   _globals['_PROPOSERESPONSE_DETAIL']._serialized_end=692
-  _globals['_READROWSREQUEST']._serialized_start=695
-  _globals['_READROWSREQUEST']._serialized_end=932
-  _globals['_READROWSREQUEST_RANGE']._serialized_start=865
-  _globals['_READROWSREQUEST_RANGE']._serialized_end=932
-  _globals['_READROWSRESPONSE']._serialized_start=935
-  _globals['_READROWSRESPONSE']._serialized_end=1185
-  _globals['_READROWSRESPONSE_PAGE']._serialized_start=1121
-  _globals['_READROWSRESPONSE_PAGE']._serialized_end=1185
-  _globals['_DESCRIBEREQUEST']._serialized_start=1187
-  _globals['_DESCRIBEREQUEST']._serialized_end=1256
-  _globals['_DESCRIBERESPONSE']._serialized_start=1259
-  _globals['_DESCRIBERESPONSE']._serialized_end=1414
-  _globals['_TUNNELREQUEST']._serialized_start=1417
-  _globals['_TUNNELREQUEST']._serialized_end=1788
-  _globals['_TUNNELREQUEST_OPENING']._serialized_start=1580
-  _globals['_TUNNELREQUEST_OPENING']._serialized_end=1776
-  _globals['_TUNNELRESPONSE']._serialized_start=1791
-  _globals['_TUNNELRESPONSE']._serialized_end=1945
-  _globals['_HANDOVERREQUEST']._serialized_start=1947
-  _globals['_HANDOVERREQUEST']._serialized_end=2053
-  _globals['_HANDOVERRESPONSE']._serialized_start=2055
-  _globals['_HANDOVERRESPONSE']._serialized_end=2173
-  _globals['_BACKUPREQUEST']._serialized_start=2175
-  _globals['_BACKUPREQUEST']._serialized_end=2242
-  _globals['_BACKUPRESPONSE']._serialized_start=2244
-  _globals['_BACKUPRESPONSE']._serialized_end=2320
-  _globals['_CELLPEERSERVICE']._serialized_start=2323
-  _globals['_CELLPEERSERVICE']._serialized_end=2853
+  _globals['_PROPOSEALLREQUEST']._serialized_start=695
+  _globals['_PROPOSEALLREQUEST']._serialized_end=943
+  _globals['_PROPOSEALLREQUEST_PROPOSAL']._serialized_start=835
+  _globals['_PROPOSEALLREQUEST_PROPOSAL']._serialized_end=943
+  _globals['_PROPOSEALLRESPONSE']._serialized_start=946
+  _globals['_PROPOSEALLRESPONSE']._serialized_end=1181
+  _globals['_PROPOSEALLRESPONSE_RESULT']._serialized_start=1078
+  _globals['_PROPOSEALLRESPONSE_RESULT']._serialized_end=1181
+  _globals['_READROWSREQUEST']._serialized_start=1184
+  _globals['_READROWSREQUEST']._serialized_end=1421
+  _globals['_READROWSREQUEST_RANGE']._serialized_start=1354
+  _globals['_READROWSREQUEST_RANGE']._serialized_end=1421
+  _globals['_READROWSRESPONSE']._serialized_start=1424
+  _globals['_READROWSRESPONSE']._serialized_end=1674
+  _globals['_READROWSRESPONSE_PAGE']._serialized_start=1610
+  _globals['_READROWSRESPONSE_PAGE']._serialized_end=1674
+  _globals['_DESCRIBEREQUEST']._serialized_start=1676
+  _globals['_DESCRIBEREQUEST']._serialized_end=1745
+  _globals['_DESCRIBERESPONSE']._serialized_start=1748
+  _globals['_DESCRIBERESPONSE']._serialized_end=1903
+  _globals['_TUNNELREQUEST']._serialized_start=1906
+  _globals['_TUNNELREQUEST']._serialized_end=2277
+  _globals['_TUNNELREQUEST_OPENING']._serialized_start=2069
+  _globals['_TUNNELREQUEST_OPENING']._serialized_end=2265
+  _globals['_TUNNELRESPONSE']._serialized_start=2280
+  _globals['_TUNNELRESPONSE']._serialized_end=2434
+  _globals['_HANDOVERREQUEST']._serialized_start=2436
+  _globals['_HANDOVERREQUEST']._serialized_end=2542
+  _globals['_HANDOVERRESPONSE']._serialized_start=2544
+  _globals['_HANDOVERRESPONSE']._serialized_end=2662
+  _globals['_BACKUPREQUEST']._serialized_start=2664
+  _globals['_BACKUPREQUEST']._serialized_end=2731
+  _globals['_BACKUPRESPONSE']._serialized_start=2733
+  _globals['_BACKUPRESPONSE']._serialized_end=2809
+  _globals['_CELLPEERSERVICE']._serialized_start=2812
+  _globals['_CELLPEERSERVICE']._serialized_end=3435
 # @@protoc_insertion_point(module_scope)

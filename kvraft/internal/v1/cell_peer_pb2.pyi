@@ -68,6 +68,42 @@ class ProposeResponse(_message.Message):
     details: _containers.RepeatedCompositeFieldContainer[ProposeResponse.Detail]
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., answer: _Optional[bytes] = ..., details: _Optional[_Iterable[_Union[ProposeResponse.Detail, _Mapping]]] = ...) -> None: ...
 
+class ProposeAllRequest(_message.Message):
+    __slots__ = ("envelope", "proposals")
+    class Proposal(_message.Message):
+        __slots__ = ("command", "grows_state", "trace_parents", "source", "destination")
+        COMMAND_FIELD_NUMBER: _ClassVar[int]
+        GROWS_STATE_FIELD_NUMBER: _ClassVar[int]
+        TRACE_PARENTS_FIELD_NUMBER: _ClassVar[int]
+        SOURCE_FIELD_NUMBER: _ClassVar[int]
+        DESTINATION_FIELD_NUMBER: _ClassVar[int]
+        command: bytes
+        grows_state: bool
+        trace_parents: _containers.RepeatedScalarFieldContainer[str]
+        source: int
+        destination: int
+        def __init__(self, command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ..., source: _Optional[int] = ..., destination: _Optional[int] = ...) -> None: ...
+    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    PROPOSALS_FIELD_NUMBER: _ClassVar[int]
+    envelope: CellEnvelope
+    proposals: _containers.RepeatedCompositeFieldContainer[ProposeAllRequest.Proposal]
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., proposals: _Optional[_Iterable[_Union[ProposeAllRequest.Proposal, _Mapping]]] = ...) -> None: ...
+
+class ProposeAllResponse(_message.Message):
+    __slots__ = ("reply", "results")
+    class Result(_message.Message):
+        __slots__ = ("response", "last_entry")
+        RESPONSE_FIELD_NUMBER: _ClassVar[int]
+        LAST_ENTRY_FIELD_NUMBER: _ClassVar[int]
+        response: ProposeResponse
+        last_entry: int
+        def __init__(self, response: _Optional[_Union[ProposeResponse, _Mapping]] = ..., last_entry: _Optional[int] = ...) -> None: ...
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    results: _containers.RepeatedCompositeFieldContainer[ProposeAllResponse.Result]
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., results: _Optional[_Iterable[_Union[ProposeAllResponse.Result, _Mapping]]] = ...) -> None: ...
+
 class ReadRowsRequest(_message.Message):
     __slots__ = ("envelope", "keys", "ranges", "without_contents")
     class Range(_message.Message):

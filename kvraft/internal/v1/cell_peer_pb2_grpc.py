@@ -40,6 +40,11 @@ class CellPeerServiceStub:
                 request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeRequest.SerializeToString,
                 response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeResponse.FromString,
                 _registered_method=True)
+        self.ProposeAll = channel.unary_unary(
+                '/kvraft.internal.v1.CellPeerService/ProposeAll',
+                request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeAllRequest.SerializeToString,
+                response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeAllResponse.FromString,
+                _registered_method=True)
         self.ReadRows = channel.unary_unary(
                 '/kvraft.internal.v1.CellPeerService/ReadRows',
                 request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ReadRowsRequest.SerializeToString,
@@ -73,6 +78,13 @@ class CellPeerServiceServicer:
 
     def Propose(self, request, context):
         """Proposes a command and returns its result.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ProposeAll(self, request, context):
+        """Proposes independent commands and returns their results. From feature level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -120,6 +132,11 @@ def add_CellPeerServiceServicer_to_server(servicer, server):
                     servicer.Propose,
                     request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeRequest.FromString,
                     response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeResponse.SerializeToString,
+            ),
+            'ProposeAll': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeAll,
+                    request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeAllRequest.FromString,
+                    response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeAllResponse.SerializeToString,
             ),
             'ReadRows': grpc.unary_unary_rpc_method_handler(
                     servicer.ReadRows,
@@ -175,6 +192,33 @@ class CellPeerService:
             '/kvraft.internal.v1.CellPeerService/Propose',
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeRequest.SerializeToString,
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeAll(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.internal.v1.CellPeerService/ProposeAll',
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeAllRequest.SerializeToString,
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ProposeAllResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -87,6 +87,7 @@ def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bo
         if not is_done and not is_applied:
             new = new._replace(early_revision=effect.revision, early_seq=entry.seq)
     _store(space, entry.source, entry.destination, new)
+    space.touched.received[entry.source, entry.destination] = new.received
     for arrival_revision, each in due:
         yield from effects.receive(space, each, arrival_revision)
 

@@ -1,23 +1,24 @@
 """A node's part in a sharded cluster. `kvraft.machine.cells` has the replicated state.
 
-cells         the entry point: `Serving.cells`
-router        sends each command to the cell that owns it
-parts         the commands of a routed write, and their order
-foreign_rows  attaches the rows that they read in other shards
-request_ids   deduplicates them
-feeds         routes the commands of push workers
-retry         the retry loop for reaching a cell
-breaker       fails calls to a cell that is down at once
-remote_rows   reads rows of other cells
-endpoint      serves the calls of other cells
-links         the interface of the calls to other cells
-tunnel        the interface that carries a client's call to another cell
-host          what the leader's tasks need from their node; the simulator has its own
-local_node    what this package needs from its node
-leading       runs the leader's tasks
-mover         drives moves
-courier       delivers the cross-shard outbox
-urgent        delivers the entries that a client is waiting for
-holds         pauses all cells for a backup
-replicator    sends shared data and revocations to the other cells, and ends orphaned sessions
+cells          the entry point: `Serving.cells`
+single_writes  the short path for the writes of end users
+router         sends each command to the cell that owns it
+parts          the commands of a routed write, and their order
+foreign_rows   attaches the rows that they read in other shards
+request_ids    deduplicates them
+feeds          routes the commands of push workers
+retry          the retry loop for reaching a cell
+breaker        fails calls to a cell that is down at once
+remote_rows    reads rows of other cells
+endpoint       serves the calls of other cells
+links          the interface of the calls to other cells
+tunnel         the interface that carries a client's call to another cell
+host           what the leader's tasks need from their node; the simulator has its own
+local_node     what this package needs from its node
+leading        runs the leader's tasks
+mover          drives moves
+courier        delivers the cross-shard outbox
+urgent         delivers the entries that a client is waiting for
+holds          pauses all cells for a backup
+replicator     sends shared data and revocations to the other cells, and ends orphaned sessions
 """

@@ -20,6 +20,7 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import (
+    ProposeAllRequest,
     ReadRowsRequest,
     ReadRowsResponse,
 )
@@ -38,6 +39,7 @@ from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries
+from kvraft.node.cells.single_writes import SingleWrites
 from kvraft.node.cells.tunnel import Handler
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.proposals import OnAnswer, size_refusal
@@ -76,6 +78,8 @@ class Cells:
         self._map_row: bytes | None = None
         self._map = ShardMap()
         self._changed = asyncio.Event()
+        self._posted: dict[int, asyncio.Event] = {}
+        self._single_writes = SingleWrites(self, node)
         self._refreshing: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         node.replica.applying.on_cells_changed = self._on_changed
@@ -201,6 +205,10 @@ class Cells:
         on_answer: OnAnswer,
     ) -> None:
         """Applies a client's command in the cells that own its parts."""
+        if self._single_writes.submit(
+            command, grows_state=grows_state, work=work, traces=traces, options=options, on_answer=on_answer
+        ):
+            return
         router.Write(
             self,
             command,
@@ -264,6 +272,10 @@ class Cells:
             cell_id, lambda: self.links.propose(cell_id, command, grows_state=grows_state, traces=traces)
         )
 
+    async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[host.Proposed]:
+        """Proposes independent commands in another cell. Raises RequestError."""
+        return await self.breaker.call(cell_id, lambda: self.links.propose_all(cell_id, request))
+
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
         if cell_id == self.cell_id:
             return await self.endpoint.read_rows(request)
@@ -313,9 +325,21 @@ class Cells:
         """Is set by the next change that `wait` waits for."""
         return self._changed
 
+    def changes_for(self, cell_id: int) -> asyncio.Event:
+        """Like `changes`, but is also set by the next outbox entry for a cell."""
+        if cell_id not in self._posted:
+            self._posted[cell_id] = asyncio.Event()
+        return self._posted[cell_id]
+
     def _on_changed(self, touched: Touched) -> None:
-        changed, self._changed = self._changed, asyncio.Event()
-        changed.set()
+        self._single_writes.on_received(touched.received)
+        woken = list(self._posted) if touched.cells else map(self.owner_of_shard, touched.posted)
+        for cell_id in woken if self._posted else ():
+            if (posted := self._posted.pop(cell_id, None)) is not None:
+                posted.set()
+        if touched.cells:
+            changed, self._changed = self._changed, asyncio.Event()
+            changed.set()
         if touched.lost_shards:
             for callback in list(self.on_lost_shards):
                 callback()

@@ -4,14 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from itertools import islice
 
 from kvraft.api.errors import RequestError
-from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest, ReadRowsResponse
+from kvraft.internal.v1.cell_peer_pb2 import (
+    DescribeResponse,
+    ProposeAllRequest,
+    ReadRowsRequest,
+    ReadRowsResponse,
+)
+from kvraft.machine import shards
 from kvraft.machine.cells import moves
 from kvraft.machine.results import Answer
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells import remote_rows
+from kvraft.node.cells.host import Proposed
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.status import member_of
@@ -57,6 +65,36 @@ class Endpoint:
         if isinstance(answer := await done, RequestError):
             raise answer
         return answer
+
+    async def propose_all(self, request: ProposeAllRequest) -> list[Proposed]:
+        """Proposes independent commands in this cell, which normally share a log entry."""
+        node, results, done = self._node, dict[int, Proposed](), asyncio.Event()
+        proposals, now_ms = request.proposals[:], node.now_ms()
+
+        def on_answer(position: int, outcome: Answer | RequestError) -> None:
+            proposal, table, last_entry = proposals[position], node.replica.machine.shards, None
+            if table is not None and table[proposal.source] in shards.SERVED:
+                channel = outbox.find(node.state, proposal.source, proposal.destination)
+                last_entry = channel.last if channel.last > channel.confirmed else 0
+            results[position] = Proposed(outcome, last_entry)
+            if len(results) == len(proposals):
+                done.set()
+
+        for position, each in enumerate(proposals):
+            node.replica.submit(
+                each.command,
+                grows_state=each.grows_state,
+                now_ms=now_ms,
+                on_answer=partial(on_answer, position),
+                traces=tuple(each.trace_parents),
+            )
+        node.gather(arrived=len(proposals))
+        await done.wait()
+        ordered = [results[position] for position in range(len(proposals))]
+        errors = [each.outcome for each in ordered if isinstance(each.outcome, RequestError)]
+        if len(errors) == len(ordered) and len({(each.reason, each.applied) for each in errors}) == 1:
+            raise errors[0]  # so that the caller notices a failing node
+        return ordered
 
     async def read_rows(self, request: ReadRowsRequest) -> ReadRowsResponse:
         """Reads rows linearizably."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import CellCommand
@@ -22,6 +22,13 @@ from kvraft.v1.cell_pb2 import CellStatus, ShardMap
 T = TypeVar("T")
 Delivery = asyncio.Future[dict[tuple[int, int], int] | None]
 """An `urgent` delivery. Its result is the last entry sent in each channel, or None if it has failed."""
+
+
+class Proposed(NamedTuple):
+    """The outcome of one command of `ProposeAll`."""
+
+    outcome: Answer | RequestError
+    last_entry: int | None
 
 
 class Host(Protocol):
@@ -82,7 +89,7 @@ class Host(Protocol):
         ...
 
     async def wait(self, seconds: float) -> None:
-        """Waits until the map, the auth rows, a move or the outbox may have changed, or for this long."""
+        """Waits until the map, the auth rows or a move may have changed, or for this long."""
         ...
 
 

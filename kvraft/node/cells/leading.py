@@ -68,7 +68,7 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
     for cell in directory.live_cells(cells.shard_map()):
         cell_id = cell.cell_id
         tasks[f"delivering to cell {cell_id}"] = partial(
-            _repeat, cells, Courier(cells, cell_id).deliver, None
+            _repeat, cells, Courier(cells, cell_id).deliver, None, destination=cell_id
         )
         if cell_id != cells.cell_id:
             send = replicator.Revocations(cells, cell_id).send
@@ -85,12 +85,19 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
 
 
 async def _repeat(
-    cells: Cells, step: Step, interval_s: float | None, name: str, *, retry_s_max: float = _RETRY_S_MAX
+    cells: Cells,
+    step: Step,
+    interval_s: float | None,
+    name: str,
+    *,
+    retry_s_max: float = _RETRY_S_MAX,
+    destination: int | None = None,
 ) -> None:
-    """Takes steps. Without `interval_s`, an idle task waits for a change of the cell's state."""
+    """Takes steps. Without `interval_s`, an idle task waits for a change of the cell's state, or for an
+    outbox entry for the cell `destination`."""
     retry_s, logged_s = _RETRY_S_MIN, -_LOGGED_S
     while True:
-        changed = cells.changes
+        changed = cells.changes if destination is None else cells.changes_for(destination)
         try:
             has_more = await step()
         except RequestError as error:

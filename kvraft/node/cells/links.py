@@ -9,11 +9,13 @@ from kvraft.internal.v1.cell_peer_pb2 import (
     DescribeResponse,
     HandOverRequest,
     HandOverResponse,
+    ProposeAllRequest,
     ReadRowsRequest,
     ReadRowsResponse,
     TunnelRequest,
 )
 from kvraft.machine.results import Answer
+from kvraft.node.cells.host import Proposed
 from kvraft.node.cells.tunnel import Tunnel
 
 
@@ -23,6 +25,8 @@ class Links(Protocol):
     async def propose(
         self, cell_id: int, command: bytes, *, grows_state: bool, traces: tuple[str, ...]
     ) -> Answer: ...
+
+    async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[Proposed]: ...
 
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse: ...
 

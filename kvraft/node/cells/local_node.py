@@ -17,7 +17,7 @@ class LocalNode(Protocol):
 
     replica: Replica
 
-    def gather(self) -> None:
+    def gather(self, *, arrived: int = 1) -> None:
         """Schedules a turn for the commands that were submitted to the replica."""
         ...
 

@@ -108,6 +108,18 @@ class Order:
         elif self._prerequisites and part.stage is Stage.PREPARING:
             part.prerequisites = list(self._prerequisites)
 
+    def may_hold_back(self, owner_id: str) -> bool:
+        """Returns whether a new command of a user or group may have to wait for an earlier one."""
+        return owner_id in self._last or bool(self._prerequisites)
+
+    def replace(self, first: Part, part: Part) -> None:
+        """Gives `part` the place of the oldest command of its owner, if that was appended."""
+        part.later, first.later = first.later, None
+        if part.later is not None:
+            part.later.earlier = part
+        elif self._last.get(part.owner_id) is first:
+            self._last[part.owner_id] = part
+
     def remove(self, part: Part) -> None:
         """Does nothing for a command that was not appended."""
         if part.ended is not None:

@@ -39,7 +39,7 @@ LIST_BYTES_MAX = 1 << 20
 _ELSEWHERE = (Reason.SHARD_MOVED, Reason.SHARD_MOVING)
 _OVERTAKABLE = ("open_session", "mark_read")
 """While these wait for another cell, they hold back no later command, such as a send or a logout."""
-_PREREQUISITES = ("register_device", "block_user", "unblock_user")
+PREREQUISITES = ("register_device", "block_user", "unblock_user")
 """These write rows that later commands of other owners may read."""
 
 
@@ -97,6 +97,7 @@ class Write:
         self._is_stalled = options.is_unordered
         """Whether the commands have stopped waiting for each other."""
         self._timers: list[asyncio.TimerHandle] = []
+        self._attempted: Part | None = None
         self._has_proposed = False
         self._answered_s = 0.0
         """When a cell last applied one of its lists."""
@@ -107,6 +108,11 @@ class Write:
 
     def start(self) -> None:
         self._guarded(self._start)
+
+    def resume(self, attempted: Part, since_s: float) -> None:
+        """Like `start`, for one command that takes the place of an attempt which began at `since_s`."""
+        self._retries, self._attempted = Retries(self._host, since_s=since_s), attempted
+        self.start()
 
     def _start(self) -> None:
         request, advance = self._request, partial(self._guarded, self._advance)
@@ -121,7 +127,10 @@ class Write:
                 part = self._new_part(commands[position], position, advance)
             self._parts.append(part)
             self._open.append(part)
-            if part.owner_id and not self._options.is_unordered:
+            if self._attempted is not None:
+                part.is_in_doubt = self._attempted.is_in_doubt
+                self._order.replace(self._attempted, part)
+            elif part.owner_id and not self._options.is_unordered:
                 self._order.append(part)
         if self._may_predate_sharding():
             self._at_home = [each for each in self._parts if not _is_send(each)]
@@ -169,7 +178,7 @@ class Write:
                 command.shard_key = request_ids.shard_key(self._request, position)
         if reads_of(command.user_data) is None or self._skips_reads(part):
             part.stage = Stage.READY
-        if command.user_data.WhichOneof("command") in _PREREQUISITES:
+        if command.user_data.WhichOneof("command") in PREREQUISITES:
             part.ended = asyncio.Event()
         self._has_stored_results |= not _is_send(part)
         return part

@@ -8,7 +8,7 @@ from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine import leases, shards
 from kvraft.machine.cells import copies, directory, moves, residue
 from kvraft.machine.machine import Machine
-from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.accounts import gateway_leases, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import group_rows, keys, outbox
@@ -44,6 +44,8 @@ def unfinished(world: World) -> str:
             return f"cell {cell.cell_id} has an old map, old auth rows or old revocations"
         if residue.notice(state) != residue.notice(home):
             return f"cell {cell.cell_id} has an old erasure notice"
+        if lease_id := next(gateway_leases.due(state, leases.END_OF_TIME_MS), None):
+            return f"gateway lease {lease_id} has not expired in cell {cell.cell_id}"
         if device := next((each for each in DEVICES if sessions.find(state, *each)), None):
             return f"the session of {device} outlives its lease"
     return ""

@@ -17,7 +17,7 @@ from kvraft.machine.users.queues import queues
 from kvraft.node.cells.router import has_moved
 from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail, parts_of
-from tests.sim.cells.workload import DEVICES, STEADY, Workload
+from tests.sim.cells.workload import DEVICES, GATEWAY_LEASE_IDS, STEADY, Workload
 from tests.sim.history import Violation
 
 WRITES_PER_S, READS_PER_S = 20, 20
@@ -52,6 +52,13 @@ class Clients:
             is_read = self._chance.random() < READS_PER_S / (WRITES_PER_S + READS_PER_S)
             self._world.spawn(self._read() if is_read else self.write(self._workload.next()))
 
+    async def renew(self) -> None:
+        """Renews the gateway leases so rarely that they expire in some cells."""
+        while True:
+            await asyncio.sleep(self._chance.uniform(0, 1))
+            renewal = {"lease_id": self._chance.choice(GATEWAY_LEASE_IDS)}
+            self._world.spawn(self._attempt(Command(user_data={"renew_gateway_lease": renewal})))
+
     async def write(self, parts: list[Command]) -> None:
         chance, command = self._chance, Command()
         if len(parts) > 1:
@@ -61,6 +68,8 @@ class Clients:
         self._sequence += 1
         # Cell 0 applies its own commands again if a call without an ID is duplicated.
         has_id = chance.random() < 0.85 or routing.shard_of_command(command) == shards.HOME
+        if command.user_data.HasField("send_message"):  # as end users send, so that it takes the short path
+            has_id = chance.random() < 0.3
         if has_id and self._client_ids and chance.random() < 0.5:
             command.client_id, command.sequence = chance.choice(self._client_ids), self._sequence
         elif has_id:
@@ -90,9 +99,10 @@ class Clients:
 
     async def _attempt(self, command: Command) -> Answer | RequestError:
         done = self._world.loop.create_future()
-        self._world.any_node().write(
-            command.SerializeToString(), lambda each: done.done() or done.set_result(each)
-        )
+        node, sender_id = self._world.any_node(), command.user_data.send_message.message.sender_id
+        if sender_id and self._chance.random() < 0.5:
+            node = self._world.cells[node.cells.owner_of(sender_id)].leader
+        node.write(command.SerializeToString(), lambda each: done.done() or done.set_result(each))
         with suppress(TimeoutError):
             async with asyncio.timeout(_DEADLINE_S):
                 return await done

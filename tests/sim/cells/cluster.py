@@ -267,7 +267,7 @@ class Node:
     def fail(self, error: BaseException) -> None:
         self.world.fail(error)
 
-    def gather(self) -> None:
+    def gather(self, *, arrived: int = 1) -> None:
         """Proposals are not batched."""
 
     def follow(self, index: int) -> None:
@@ -283,7 +283,7 @@ class Node:
             touched = self.machine.touched
             if touched.erased:
                 self._erasures.applied(touched.erased, self.machine.clock_ms)
-            if touched.cells or touched.lost_shards:
+            if touched.cells or touched.posted or touched.received:
                 self.on_cells_changed(touched)
         return answer
 

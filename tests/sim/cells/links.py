@@ -25,6 +25,12 @@ def _is_idempotent(data: bytes) -> bool:
     )
 
 
+def _is_refused(result) -> bool:
+    if isinstance(result, list):
+        return any(_is_refused(each.outcome) for each in result)
+    return isinstance(result, RequestError) or has_moved(result)
+
+
 class Links:
     """Implements `kvraft.node.cells.links.Links` for one node."""
 
@@ -37,6 +43,10 @@ class Links:
             cell_id, lambda each: each.propose(command, **options), may_repeat=_is_idempotent(command)
         )
         return cell_answers.decode(cell_answers.encode(answer))
+
+    async def propose_all(self, cell_id: int, request):
+        results = await self._call(cell_id, lambda each: each.propose_all(request), may_repeat=True)
+        return cell_answers.decode_all(cell_answers.encode_all(results))
 
     async def read_rows(self, cell_id: int, request):
         return await self._call(cell_id, lambda endpoint: endpoint.read_rows(request), is_read=True)
@@ -98,7 +108,7 @@ class Links:
         except RequestError as error:
             result = error
         await asyncio.sleep(self._delay_s("delayed reply"))
-        if hides_refusal and (isinstance(result, RequestError) or has_moved(result)):
+        if hides_refusal and _is_refused(result):
             return
         if reply is not None and not reply.done() and not world.strikes("lost reply"):
             reply.set_result(result)

@@ -21,7 +21,7 @@ from tests.sim.history import Violation
 
 _QUEUES = {keys.entry_key(keys.queue_key(*device), 0)[:-8]: device for device in DEVICES}
 _NOT_FINAL = (Reason.SHARD_MOVED, Reason.SHARD_MOVING, Reason.TOO_MUCH_WORK)
-_FEED = ("lease_push_entries", "acknowledge_push_entries")
+_OF_EACH_CELL = ("lease_push_entries", "acknowledge_push_entries", "renew_gateway_lease")
 
 
 def parts_of(answer: Answer) -> tuple[Answer, ...]:
@@ -31,7 +31,10 @@ def parts_of(answer: Answer) -> tuple[Answer, ...]:
 def _name(part: Command) -> bytes | None:
     """Identifies a client's command wherever it is routed. None for one that may be applied again."""
     kind = part.WhichOneof("command")
-    if kind not in ("user_data", "put", "grant_lease") or part.user_data.WhichOneof("command") in _FEED:
+    if (
+        kind not in ("user_data", "put", "grant_lease")
+        or part.user_data.WhichOneof("command") in _OF_EACH_CELL
+    ):
         return None
     if is_empty_acknowledgement(part):
         return None

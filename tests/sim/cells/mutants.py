@@ -13,6 +13,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, residue, routing
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
+from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.core import outbox, timers
 from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import leading, mover, parts, remote_rows, router
@@ -140,7 +141,7 @@ MUTANTS = (
     ),
     _mutant(
         "a local effect overtakes its channel",
-        _edit(outbox.is_direct, " and space.get(_index_key(source, destination)) is None", ""),
+        _edit(outbox.is_direct, " and is_empty(space.state, source, destination)", ""),
     ),
     _mutant(
         "a sweep ignores its attempt",
@@ -178,7 +179,7 @@ MUTANTS = (
     _mutant("timers of unserved shards fire", _edit(timers._due, "shards.served(state)", "state")),
     _mutant(
         "sessions of unserved shards end",
-        _edit(commands.sessions.of_lease, "placement.served(state)", "state"),
+        _edit(commands.sessions.indexed, "placement.served(state)", "state"),
     ),
     _mutant(
         "leases are looked up in the wrong cell",
@@ -186,6 +187,14 @@ MUTANTS = (
     ),
     _mutant(
         "ended leases keep their sessions", _edit(commands._end_sessions, "session is not None", "False")
+    ),
+    _mutant(
+        "a gateway lease does not follow its sessions",
+        _edit(moves._serve, "gateway_leases.adopt(", "("),
+    ),
+    _mutant(
+        "a move does not renew a gateway lease",
+        _edit(gateway_leases.adopt, "in slots:", "in slots and expiry_of(space.state, lease_id) is None:"),
     ),
     _mutant(
         "leases are polled too rarely",

@@ -12,8 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvraft.machine import gaps
+from kvraft.machine import gaps, lease_commands
 from kvraft.machine.cells import moves
+from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.core import outbox
 from kvraft.machine.users.history import retention
 from kvraft.node.cells import courier, leading, mover
@@ -24,7 +25,7 @@ from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail
 from tests.sim.cells.nemesis import Nemesis, Operator
 from tests.sim.cells.ownership import Ownership
-from tests.sim.cells.sessions import Sessions
+from tests.sim.cells.sessions import GATEWAY_TTL_MS, Sessions
 from tests.sim.cells.virtual_loop import VirtualLoop
 from tests.sim.history import Violation
 
@@ -81,6 +82,8 @@ def _shrink_limits(world: World, patch: pytest.MonkeyPatch, *, has_small_outbox:
     patch.setattr(courier, "ENTRIES_MAX", chance.choice((4, 1_000)))
     patch.setattr(courier, "CHANNEL_ENTRIES_MAX", chance.choice((2, 200)))
     patch.setattr(retention, "VIEW_CHECK_MS", 3_000)
+    patch.setattr(gateway_leases, "GATEWAY_LEASE_TTL_MS", GATEWAY_TTL_MS)
+    patch.setattr(lease_commands, "SESSIONS_AT_ONCE_MAX", chance.choice((1, 100)))
     if has_small_outbox:
         patch.setattr(outbox, "ENTRIES_MAX", 4)
     patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=chance.randbytes))
@@ -95,7 +98,7 @@ async def _story(world: World, mail: Mail) -> None:
     tasks = [world.spawn(clients.run()), world.spawn(Nemesis(world).run())]
     await asyncio.sleep(world.chance.uniform(0, 1))
     await operator.add_cells()
-    tasks += world.spawn(clients.register()), world.spawn(operator.run())
+    tasks += world.spawn(clients.register()), world.spawn(clients.renew()), world.spawn(operator.run())
     for _ in range(FAULTS_S // 3):
         await asyncio.sleep(3)
         at_rest.check_state(world.chance.choice(world.cells))

@@ -28,6 +28,9 @@ TEAM, CLUB = GROUPS = (_named("team", 4), _named("club", 2))
 """The team is never deleted, and keeps its history."""
 DEVICES = (*((user_id, "phone") for user_id in USERS), (USERS[0], "web"), (USERS[4], "web"))
 FIRST_LEASE_ID = 7_000_000
+GATEWAY_LEASE_IDS = (1 << 52, FIRST_LEASE_ID + 1)
+"""A client may choose the ID of a gateway's lease."""
+_OF_SESSIONS = ("open_session", "connect_device", "close_session")
 
 
 def request_of(part: Command):
@@ -73,7 +76,7 @@ class Workload:
             self._prekeys,
             self._user,
         )
-        chosen = chance.choices(choices, (12, 3, 2, 3, 3, 2, 3), k=chance.choice((1, 1, 1, 2, 4)))
+        chosen = chance.choices(choices, (12, 3, 2, 3, 5, 2, 3), k=chance.choice((1, 1, 1, 2, 4)))
         parts = [self._unique(choose()) for choose in chosen]
         if chance.random() < 0.08:
             parts.insert(chance.randrange(len(parts)), Command(put={"key": b"%d" % self._count}))
@@ -85,9 +88,9 @@ class Workload:
         result = answer.result
         if isinstance(result, UserDataResult) and result.kind == "lease_push_entries":
             self._leased += result.response.entries
-        elif isinstance(result, UserDataResult) and result.kind in ("open_session", "close_session"):
+        elif isinstance(result, UserDataResult) and result.kind in _OF_SESSIONS:
             request = request_of(part)
-            epoch = result.response.session.epoch if result.kind == "open_session" else 0
+            epoch = 0 if result.kind == "close_session" else result.response.session.epoch
             self._epochs[request.user_id, request.device_id] = epoch
 
     def note_queue(self, device: tuple[str, str], last_seq: int, epoch: int) -> None:
@@ -97,7 +100,9 @@ class Workload:
     def _unique(self, user_data: dict) -> Command:
         self._count += 1
         part = Command(user_data=user_data)
-        if not part.user_data.HasField("send_message"):
+        if part.user_data.HasField("connect_device"):
+            part.user_data.connect_device.gateway_address = str(self._count)
+        elif not part.user_data.HasField("send_message"):
             request_of(part).request_id.sequence = self._count  # which the machine ignores
         return part
 
@@ -181,6 +186,11 @@ class Workload:
 
     def _session(self) -> dict:
         device = self._device()
+        if self._chance.random() < 0.4:
+            lease_id = self._chance.choice(GATEWAY_LEASE_IDS)
+            return {
+                "connect_device": device | {"lease_id": lease_id, "may_register": True, "take_over": True}
+            }
         if self._chance.random() < 0.7:
             return {"open_session": device | {"lease_id": self._lease_id}}
         if self._chance.random() < 0.4:

@@ -63,12 +63,17 @@ def find(state: StateReader, source: int, destination: int) -> Channel:
     return Channel() if row is None else Channel(*_CHANNEL.unpack(row))
 
 
+def is_empty(state: StateReader, source: int, destination: int) -> bool:
+    """Returns whether a channel from a shard of this cell holds no entries."""
+    return state.get(_index_key(source, destination)) is None
+
+
 def is_direct(space: UserSpace, source: int, destination: int) -> bool:
     """Returns whether an effect between two shards is applied at once."""
     assert space.shards is not None
     if source == destination:
         return True
-    return space.shards[destination] in shards.SERVED and space.get(_index_key(source, destination)) is None
+    return space.shards[destination] in shards.SERVED and is_empty(space.state, source, destination)
 
 
 def is_full(state: StateReader, source: int, destination: int) -> bool:
@@ -86,7 +91,7 @@ def share_message(space: UserSpace, source: int, effect: Effect, channels: int) 
 
 def post(space: UserSpace, source: int, destination: int, effect: Effect) -> None:
     """Appends an effect to a channel."""
-    space.touched.cells = True
+    space.touched.posted[destination] = None
     row, key = effect.SerializeToString(deterministic=True), _key(source, destination)
     last, confirmed, size_bytes = find(space.state, source, destination)
     space.put(key + (last + 1).to_bytes(8), row, None)

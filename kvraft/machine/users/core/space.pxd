@@ -1,8 +1,8 @@
 from kvraft.machine.space cimport KvSpace
 
 cdef class Touched:
-    cdef public dict queues, sessions, visibility
     cdef public object cells, erased, lost_shards, revocations
+    cdef public dict posted, queues, received, sessions, visibility
 
 cdef class UserSpace:
     cdef public KvSpace space

@@ -24,7 +24,17 @@ class SessionEnd(IntEnum):
 class Touched:
     """The changes of a log entry about which the node notifies its waiters."""
 
-    __slots__ = ("cells", "erased", "lost_shards", "queues", "revocations", "sessions", "visibility")
+    __slots__ = (
+        "cells",
+        "erased",
+        "lost_shards",
+        "posted",
+        "queues",
+        "received",
+        "revocations",
+        "sessions",
+        "visibility",
+    )
 
     def __init__(self) -> None:
         self.queues: dict[tuple[str, str], None] = {}
@@ -39,6 +49,10 @@ class Touched:
         """Whether the tasks of a cell may have new work (`kvraft.node.cells`)."""
         self.revocations = False
         """Whether tokens of end users may have been revoked."""
+        self.posted: dict[int, None] = {}
+        """The shards for which the outbox has new entries."""
+        self.received: dict[tuple[int, int], int] = {}
+        """By source and destination shard, the last outbox entry that arrived."""
         self.lost_shards = False
         """Whether this cell stopped serving some shards."""
 

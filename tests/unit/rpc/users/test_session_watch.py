@@ -322,3 +322,22 @@ def test_a_quiet_watch_is_told_how_far_it_is(service: Service) -> None:
         await asyncio.wait((serving,))
 
     told(service, story)
+
+
+def test_the_sessions_of_a_gateway_lease_are_watched_and_listed(service: Service) -> None:
+    lease_id = 1 << 52
+
+    async def story(hand: Story) -> None:
+        await hand.watch(lease_id=lease_id)
+        hello = {"user_id": "alice", "device_id": "phone", "lease_id": lease_id, "may_register": True}
+        session = (await hand.do("connect_device", **hello)).session
+        listed = await service.session.ListSessions(session_pb2.ListSessionsRequest(lease_id=lease_id))
+        await hand.do("close_session", user_id="alice", device_id="phone", epoch=session.epoch)
+
+        assert list(listed.sessions) == [session]
+        assert [(each.kind, each.session) for each in await hand.events(2)] == [
+            (OPENED, session),
+            (CLOSED, session),
+        ]
+
+    told(service, story)
