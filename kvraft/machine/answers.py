@@ -155,8 +155,9 @@ def _fill_txn(stored: command_pb2.StoredAnswer.Txn, txn: TxnResult) -> None:
                 _fill_record(added.get, record)
             case RangeResult(rows=rows, count=count):
                 added.range.count = count
+                add_row = added.range.rows.add
                 for key, record in rows:
-                    _fill_record(added.range.rows.add(key=key), record)
+                    _fill_record(add_row(key=key), record)
             case _:
                 _fill(added, Answer(0, result))
 
@@ -170,11 +171,8 @@ def _fill_record(
     record: KvRecord | None,
 ) -> None:
     if record is not None:
-        stored.record.value = record.value
-        stored.record.create_revision = record.create_revision
-        stored.record.mod_revision = record.mod_revision
-        stored.record.version = record.version
-        stored.record.lease_id = record.lease_id
+        into = stored.record
+        into.value, into.create_revision, into.mod_revision, into.version, into.lease_id = record
 
 
 def _answer(stored: command_pb2.StoredAnswer) -> Answer:

@@ -35,36 +35,33 @@ def holds(space: KvSpace, compare: command_pb2.TxnCommand.Compare) -> bool:
     if not compare.is_range:
         record = kv.get(space.state, compare.start)
         space.spend(of_row(None if record is None else record.value))
-        return _holds(compare, record)
-    every = True
+        return _condition(compare)(record)
+    every, condition = True, None
     # Counted to the end even when one does not hold: whether a range is too large must depend on its keys
     # alone.
     for count, (_, record) in enumerate(kv.scan(space.state, compare.start, compare.end), 1):
         if count > COMPARED_KEYS_MAX:
             raise TooManyKeysError
         space.spend(of_row(record.value))
-        every = every and _holds(compare, record)
+        condition = condition or _condition(compare)
+        every = every and condition(record)
     return every
 
 
-def _holds(compare: command_pb2.TxnCommand.Compare, record: KvRecord | None) -> bool:
-    """For one key, and what it holds (None: it does not exist)."""
-    relates = _RELATIONS.get(compare.relation)
+def _condition(compare: command_pb2.TxnCommand.Compare) -> Callable[[KvRecord | None], bool]:
+    """Returns the test of what one key holds (None: it does not exist)."""
+    relates, kind = _RELATIONS.get(compare.relation), compare.WhichOneof("operand")
     if relates is None:
         raise UnknownCommandError(f"a comparison has the unknown relation {compare.relation}")
-    numbers = record or _ABSENT
-    match compare.WhichOneof("operand"):
+    match kind:
         case "value":
-            return record is not None and relates(record.value, compare.value)
-        case "version":
-            return relates(numbers.version, compare.version)
-        case "create_revision":
-            return relates(numbers.create_revision, compare.create_revision)
-        case "mod_revision":
-            return relates(numbers.mod_revision, compare.mod_revision)
-        case "lease_id":
-            return relates(numbers.lease_id, compare.lease_id)
+            value = compare.value
+            return lambda record: record is not None and relates(record.value, value)
+        case "version" | "create_revision" | "mod_revision" | "lease_id":
+            name, number = kind, getattr(compare, kind)
+            return lambda record: relates(getattr(record or _ABSENT, name), number)
         case "exists":
-            return relates(record is not None, compare.exists)
-        case kind:
+            exists = compare.exists
+            return lambda record: relates(record is not None, exists)
+        case _:
             raise UnknownCommandError(f"a comparison has the unknown target {kind}")

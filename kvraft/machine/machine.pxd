@@ -13,7 +13,7 @@ cdef class AppliedGroup:
     cdef readonly list answers
 
 cdef class Machine:
-    cdef public object clock_ms, is_amid_command, revision, shards
+    cdef public object clock_ms, is_amid_command, local_work, revision, shards
     cdef public list changes
     cdef public Touched touched
     cdef object _caller, _clients, _has_request_id, _level, _memory_row, _migrated, _state, _store, _tracker
@@ -26,6 +26,6 @@ cdef class Machine:
     @cython.locals(space=KvSpace, users=UserSpace)
     cdef _execute_owned(self, command, term)
     @cython.locals(space=KvSpace, users=UserSpace, result=object)
-    cdef Answer _execute_plain(self, command, whole)
+    cdef _execute_plain(self, command, whole)
     cdef _spend(self, long long work)
     cdef Answer _finish(self, KvSpace space, result, changed)

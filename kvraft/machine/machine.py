@@ -11,17 +11,27 @@ may be read, but it does not correspond to any log index.
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass
 from typing import TypeVar
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import erased_answers, features, keyed_answers, keys, kv, lease_commands, plain, shards
+from kvraft.machine import (
+    erased_answers,
+    features,
+    keyed_answers,
+    keys,
+    kv,
+    lease_commands,
+    plain,
+    shards,
+    txn,
+)
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.cells import commands as cell_commands
 from kvraft.machine.cells import foreign, routing, shard_answers
@@ -41,7 +51,6 @@ from kvraft.machine.results import (
 )
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
-from kvraft.machine.txn import txn
 from kvraft.machine.users import commands as user_data
 from kvraft.machine.users import due
 from kvraft.machine.users.auth.rbac import rights_changed
@@ -94,6 +103,7 @@ class Machine:
         "changes",
         "clock_ms",
         "is_amid_command",
+        "local_work",
         "revision",
         "shards",
         "touched",
@@ -117,6 +127,8 @@ class Machine:
         self._level = features.LATEST
         self.allowance = ENDLESS
         """The work that remains until `apply` pauses. The caller sets it; it may become negative."""
+        self.local_work: Callable[[], int] = int
+        """Returns this node's uncounted work since the last call. It only uses up `allowance`."""
         self._work = 0
         """The total work of this instance."""
         self.is_amid_command = False
@@ -214,10 +226,9 @@ class Machine:
             return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not stored: the caller retries
         if command.HasField("list"):
             answer = yield from self._execute_list(data, command.list, term)
-        elif (scanned := plain.of_command(data, 1)[0]) is not None:
-            answer = self._execute_plain(scanned, command)
         else:
-            done = self._execute(command, term)
+            scanned = plain.of_command(data, 1)[0]
+            done = self._execute(command, term) if scanned is None else self._execute_plain(scanned, command)
             answer = done if isinstance(done, Answer) else (yield from done)
         if command.client_id:
             self._clients.remember(command, fingerprint, answer)
@@ -267,7 +278,9 @@ class Machine:
                 answer_bytes_left -= returned_bytes(answer.result)
         return Answer(self.revision, ListResult(tuple(answers)))
 
-    def _execute_plain(self, command: plain.Plain, whole: command_pb2.Command | None) -> Answer:
+    def _execute_plain(
+        self, command: plain.Plain, whole: command_pb2.Command | None
+    ) -> Answer | Generator[None, None, Answer]:
         """Executes a command as `_execute` would. Only a `whole` one, outside a list, has foreign rows."""
         if self.shards is not None and (
             refused := routing.refusal_of_plain(self.shards, command, self._has_request_id)
@@ -285,6 +298,10 @@ class Machine:
             result = sends.send_plain(users, command)
         else:
             response = acknowledgements.apply(users, command, [])
+            if not isinstance(response, (Message, Failed)):
+                return self._execute_in_steps(
+                    users, user_data.in_steps(users, "acknowledge_messages", response)
+                )
             result = user_data.result_of(users, "acknowledge_messages", response)
         space.work += users.work
         return self._finish(space, result, changed=users.changed)
@@ -346,7 +363,9 @@ class Machine:
             case "batch_write":
                 result = kv.batch_write(space, command.batch_write)
             case "txn":
-                result = txn(space, command.txn)
+                if txn.is_long(command.txn):
+                    return self._execute_in_steps(self._users(space), txn.steps(space, command.txn))
+                result = txn.apply(space, command.txn)
             case "register_client":
                 self._clients.register(space.revision, self.clock_ms, self._caller.name)
                 result, changed = RegisterClientResult(space.revision), True
@@ -422,7 +441,7 @@ class Machine:
         return answer
 
     def _spend(self, work: int) -> None:
-        self.allowance -= work
+        self.allowance -= work + self.local_work()
         self._work += work
 
     def _finish(self, space: KvSpace, result: Result, changed: bool) -> Answer:

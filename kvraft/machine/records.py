@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
+from typing import NamedTuple
 
 # create revision, modification revision, version, lease; then the value.
 HEADER = struct.Struct(">QQQQ")
 _LEASE = slice(24, 32)
 
 
-@dataclass(frozen=True, slots=True)
-class KvRecord:
+class KvRecord(NamedTuple):
     """A value and its history in three numbers."""
 
     value: bytes
@@ -23,8 +22,7 @@ class KvRecord:
 
     @classmethod
     def decode(cls, row: bytes) -> KvRecord:
-        create_revision, mod_revision, version, lease_id = HEADER.unpack_from(row)
-        return cls(row[HEADER.size :], create_revision, mod_revision, version, lease_id)
+        return tuple.__new__(cls, (row[HEADER.size :], *HEADER.unpack_from(row)))
 
 
 def encode_next(previous: bytes | None, value: bytes, revision: int, lease_id: int) -> tuple[bytes, int]:

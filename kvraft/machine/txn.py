@@ -5,12 +5,13 @@ the comparisons of a transaction inside another one. A transaction may therefore
 changed something; then it is undone, and the state is as if it had never been. Whether it fails
 depends only on what is really done: a branch that is not taken is never looked at.
 
-What one transaction may look at is limited (`kvraft.machine.work`), because every node does it between two
-turns of its loop, and again when it recovers.
+What one transaction may look at is limited (`kvraft.machine.work`), because every node does it while other
+writes wait, and again when it recovers.
 """
 
 from __future__ import annotations
 
+from collections.abc import Generator
 from itertools import islice
 
 from kvraft.api.copyable import Copyable
@@ -41,12 +42,39 @@ ANSWER_BYTES_MAX = 3 << 20
 kept for a client."""
 RECORD_BYTES = 64
 """What is counted for a record beside its key and value, at least what it takes in a response."""
+UNPAUSED_RANGES_MAX = 4
+"""A transaction with more ranges may pause. Pausing needs a read snapshot, which the others are spared."""
 
 
-def txn(space: KvSpace, command: command_pb2.TxnCommand) -> TxnResult | Failed:
+def apply(space: KvSpace, command: command_pb2.TxnCommand) -> TxnResult | Failed:
     """Does the whole transaction, or fails and changes nothing."""
+    remaining = steps(space, command)
+    while True:
+        try:
+            next(remaining)
+        except StopIteration as end:
+            result: TxnResult | Failed = end.value
+            return result
+
+
+def is_long(command: command_pb2.TxnCommand) -> bool:
+    """Returns whether a transaction may have to pause. Even a range of deleted keys costs time."""
+    return _ranges(command) > UNPAUSED_RANGES_MAX
+
+
+def _ranges(command: command_pb2.TxnCommand) -> int:
+    count = sum([each.is_range for each in command.compares[:]])
+    for operation in command.success[:] + command.failure[:]:
+        kind = operation.WhichOneof("operation")
+        count += _ranges(operation.txn) if kind == "txn" else kind in ("range", "delete_range")
+    return count
+
+
+def steps(space: KvSpace, command: command_pb2.TxnCommand) -> Generator[int, None, TxnResult | Failed]:
+    """Like `apply`, in steps (`users.core.registry.Steps`)."""
+    yield 2 * COMMAND_WORK_MAX  # more than any later step, which must not cause the first pause
     try:
-        return _Transaction(space).run(command)
+        return (yield from _Transaction(space).run(command))
     except _RefusedError as refused:
         failed = refused.failed
     except TooManyKeysError:
@@ -75,10 +103,23 @@ class _Transaction:
         self._deletions_left = DELETED_KEYS_MAX
         self._answer_bytes_left = ANSWER_BYTES_MAX
 
-    def run(self, command: command_pb2.TxnCommand) -> TxnResult:
-        succeeded = all(holds(self._space, compare) for compare in command.compares)
-        operations = command.success if succeeded else command.failure
-        return TxnResult(succeeded, tuple([self._do(operation) for operation in operations]))
+    def run(self, command: command_pb2.TxnCommand) -> Generator[int, None, TxnResult]:
+        space, succeeded = self._space, True
+        results: list[TxnOperationResult] = []
+        for compare in command.compares[:]:
+            before = space.work
+            succeeded = holds(space, compare)
+            yield space.work - before
+            if not succeeded:
+                break
+        for operation in (command.success if succeeded else command.failure)[:]:
+            before = space.work
+            if operation.HasField("txn"):
+                results.append((yield from self.run(operation.txn)))
+            else:
+                results.append(self._do(operation))
+                yield space.work - before
+        return TxnResult(succeeded, tuple(results))
 
     def _do(self, operation: command_pb2.TxnCommand.Operation) -> TxnOperationResult:
         match operation.WhichOneof("operation"):
@@ -92,8 +133,6 @@ class _Transaction:
                 return self._get(operation.get.key)
             case "range":
                 return self._range(operation.range)
-            case "txn":
-                return self.run(operation.txn)
             case kind:
                 raise UnknownCommandError(f"unknown transaction operation kind {kind}")
 
@@ -130,12 +169,13 @@ class _Transaction:
         found: list[tuple[bytes, KvRecord]] = []
         count = 0
         rows = kv.scan(self._space.state, command.start, command.end, reverse=command.reverse)
+        answered_max, keys_only = 0 if command.count_only else command.limit, command.keys_only
         for key, record in islice(rows, command.limit + 1):
             count += 1
             self._space.spend(of_row(record.value))
-            if command.count_only or count > command.limit:
+            if count > answered_max:
                 continue
-            answered = _without_value(record) if command.keys_only else record
+            answered = _without_value(record) if keys_only else record
             self._answers(key, answered)
             found.append((key, answered))
         return RangeResult(tuple(found), count)

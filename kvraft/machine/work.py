@@ -4,6 +4,9 @@ A unit takes some 3 microseconds. All nodes count alike, since what may be done 
 command that has to look at more than `COMMAND_WORK_MAX` is cut short or refused, and of a list no more
 commands are done once it has cost `LIST_WORK_MAX`. So no entry of the log, however few bytes it has, keeps a
 node busy for long, and none takes more memory than it may.
+
+Work that differs between nodes, such as passing over rows that are deleted but not yet flushed, only decides
+when a node pauses (`Machine.local_work`).
 """
 
 from __future__ import annotations

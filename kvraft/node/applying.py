@@ -84,6 +84,8 @@ class Applying:
             return
         replica = self._replica
         replica.machine.allowance = replica.settings.turn_work_max
+        replica.machine.local_work = replica.store.take_scan_work
+        replica.store.take_scan_work()  # that of reads
         while self._entries and replica.machine.allowance > 0:
             was_half_applied = self.is_amid_entry
             self._apply(self._entries[0])

@@ -39,37 +39,36 @@ RESPONSE_BYTES_MAX = 3 << 20
 """Of the answers in one response, but that the first large one always fits; within what gRPC carries."""
 SMALL_ANSWER_BYTES = 200
 """An answer without values, of which a whole batch fits beside the others."""
+STEP_BYTES_MAX = 32 << 10
+"""Of the commands, other than plain ones, that one step validates: some 20 ms of comparisons."""
 
 _PUT, _SEND = operations()[kv_pb2.PutRequest], operations()[message_pb2.SendMessageRequest]
 _SERVICE_VIEW = message_pb2.SEND_VIEW_SERVICE
 
 
 def write_command(batch: pipeline_pb2.WriteBatch, state: StateReader) -> tuple[Write, Sequence[int]]:
-    """Returns the command of a whole batch, and the positions in it of what a full disk does not forbid;
-    the hottest loop of the services. `state`: by which it is estimated how much work it is."""
-    count = check_count("writes.commands", batch.commands, BATCH_COMMANDS_MAX)
-    encoded = batch.SerializeToString()
-    if len(encoded) > REQUEST_BYTES_MAX:
-        check_request_size("writes.commands", batch)
-    number = command_pb2.Command()
-    rules.number(number, batch.request_id)
-    builder = _ListBuilder(batch, state)
-    for position, scanned in enumerate(plain.of_write_batch(encoded, count)):
-        builder.add(position, scanned)
-    if builder.puts:
-        gate.admit(_PUT, batch, CALL.get(), builder.puts)
-    if builder.sends:
-        gate.admit(_SEND, batch, CALL.get(), builder.sends)
-    command = builder.finish() + number.SerializeToString()
-    return Write(command, len(builder.freeing) < count, min(LIST_WORK_MAX, builder.work)), builder.freeing
+    """Runs all steps of a `ListBuilder` at once."""
+    builder = ListBuilder(batch)
+    while not builder.step(state):
+        pass
+    return builder.result()
 
 
-class _ListBuilder:
-    """Validates the commands of a batch and encodes them as a `Command.list`."""
+class ListBuilder:
+    """Validates the commands of a batch and encodes them as a `Command.list`; the hottest loop of the
+    services. Its methods raise RequestError."""
 
-    def __init__(self, batch: pipeline_pb2.WriteBatch, state: StateReader) -> None:
-        self._commands = batch.commands
-        self._state = state
+    def __init__(self, batch: pipeline_pb2.WriteBatch) -> None:
+        count = check_count("writes.commands", batch.commands, BATCH_COMMANDS_MAX)
+        encoded = batch.SerializeToString()
+        if len(encoded) > REQUEST_BYTES_MAX:
+            check_request_size("writes.commands", batch)
+        self._number = command_pb2.Command()
+        rules.number(self._number, batch.request_id)
+        self._batch, self._commands = batch, batch.commands
+        self._scanned = plain.of_write_batch(encoded, count)
+        self._position = 0
+        self._has_steps = len(encoded) > STEP_BYTES_MAX
         self._writer = Writer()
         self._start = self._writer.begin(7)  # list
         self._pending = command_pb2.CommandList()
@@ -77,27 +76,41 @@ class _ListBuilder:
         self._has_pending = False
         self._checks_permissions = CALL.get().judgement is not None
         self.puts = self.sends = 0
-        """How many the caller still has to admit."""
+        """How many have yet to be admitted."""
         self.work = 0
         self.freeing: list[int] = []
 
-    def add(self, position: int, scanned: plain.Plain | None) -> None:
-        """Adds the next command. Raises RequestError."""
-        if isinstance(scanned, plain.Put) and _is_valid_put(scanned.key, scanned.value):
-            self._flush()
-            self._add_plain_put(scanned)
-        elif isinstance(scanned, plain.Outgoing) and message_requests.is_valid_plain(scanned):
-            self._flush()
-            self._add_plain_send(position, scanned)
-        else:
-            self._has_pending = True
-            self._add_any(position, self._pending.commands.add())
+    def step(self, state: StateReader) -> bool:
+        """Adds the next commands, and estimates their work from `state`. Returns whether all are added."""
+        bytes_left = STEP_BYTES_MAX
+        while self._position < len(self._scanned) and bytes_left > 0:
+            position = self._position
+            scanned = self._scanned[position]
+            if isinstance(scanned, plain.Put) and _is_valid_put(scanned.key, scanned.value):
+                self._flush()
+                self._add_plain_put(scanned)
+            elif isinstance(scanned, plain.Outgoing) and message_requests.is_valid_plain(scanned):
+                self._flush()
+                self._add_plain_send(position, scanned)
+            else:
+                self._has_pending = True
+                self._add_any(position, self._pending.commands.add(), state)
+                if self._has_steps:
+                    bytes_left -= self._commands[position].ByteSize()
+            self._position += 1
+        return self._position == len(self._scanned)
 
-    def finish(self) -> bytes:
-        """Returns the encoded field."""
+    def result(self) -> tuple[Write, Sequence[int]]:
+        """Returns the command of the batch, and the positions of those that a full disk does not forbid."""
+        if self.puts:
+            gate.admit(_PUT, self._batch, CALL.get(), self.puts)
+        if self.sends:
+            gate.admit(_SEND, self._batch, CALL.get(), self.sends)
         self._flush()
         self._writer.end(self._start)
-        return self._writer.take()
+        command = self._writer.take() + self._number.SerializeToString()
+        grows_state = len(self.freeing) < len(self._scanned)
+        return Write(command, grows_state, min(LIST_WORK_MAX, self.work)), self.freeing
 
     def _flush(self) -> None:
         if self._has_pending:
@@ -127,11 +140,11 @@ class _ListBuilder:
         self._writer.header(1, message_requests.plain_command_size(message))  # commands
         message_requests.write_plain_command(self._writer, message)
 
-    def _add_any(self, position: int, command: command_pb2.Command) -> None:
+    def _add_any(self, position: int, command: command_pb2.Command, state: StateReader) -> None:
         each = self._commands[position]
         kind = each.WhichOneof("command")
         if kind != "put":
-            grows_state, work = _add(command, position, kind, each, self._state)
+            grows_state, work = _add(command, position, kind, each, state)
             if not grows_state:
                 self.freeing.append(position)
             self.work += work
@@ -139,7 +152,7 @@ class _ListBuilder:
         request = each.put
         key, value = request.key, request.value
         if not _is_valid_put(key, value):
-            _add(command, position, kind, each, self._state)  # says what is wrong
+            _add(command, position, kind, each, state)  # says what is wrong
         if request.HasField("request_id"):
             _refuse_number(position, kind)
         put = command.put

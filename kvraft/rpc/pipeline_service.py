@@ -75,19 +75,21 @@ class PipelineServicer:
         """Serves a stream until the client asks for nothing more and everything is answered. Raises
         RequestError for what is no request; what came before it is answered all the same."""
         failure: RequestError | None = None
-        order = Order()
+        order, validating = Order(), asyncio.Lock()
         async with asyncio.TaskGroup() as under_way:
             try:
                 async for request in requests:
                     await outbox.window.acquire()
                     CALL.get().in_flight += 1
-                    under_way.create_task(self._answer(request, outbox, order))
+                    under_way.create_task(self._answer(request, outbox, order, validating))
             except RequestError as error:
                 failure = error
         if failure is not None:
             raise failure
 
-    async def _answer(self, request: pipeline_pb2.PipelineRequest, outbox: Outbox, order: Order) -> None:
+    async def _answer(
+        self, request: pipeline_pb2.PipelineRequest, outbox: Outbox, order: Order, validating: asyncio.Lock
+    ) -> None:
         interim = None
         response = pipeline_pb2.PipelineResponse(tag=request.tag)
         call, kind = CALL.get(), request.WhichOneof("batch")
@@ -101,7 +103,7 @@ class PipelineServicer:
                     if request.writes.allow_interim and self._node.cells.is_sharded:
                         interim = InterimResponses(request, call, self._headers, outbox)
                     revision = await self._write(
-                        request.writes, response, ListOptions(order, on_progress=interim)
+                        request.writes, response, ListOptions(order, on_progress=interim), validating
                     )
                 case "reads":
                     revision = await self._read(request.reads, response, outbox)
@@ -124,10 +126,19 @@ class PipelineServicer:
         outbox.put(answer)
 
     async def _write(
-        self, batch: pipeline_pb2.WriteBatch, response: pipeline_pb2.PipelineResponse, options: ListOptions
+        self,
+        batch: pipeline_pb2.WriteBatch,
+        response: pipeline_pb2.PipelineResponse,
+        options: ListOptions,
+        validating: asyncio.Lock,
     ) -> int:
-        _verify_batch()
-        write, freeing = pipeline_requests.write_command(batch, self._node.state)
+        async with validating:  # later batches of the stream stay behind one that takes several steps
+            _verify_batch()
+            builder = pipeline_requests.ListBuilder(batch)
+            while not builder.step(self._node.state):
+                await asyncio.sleep(0)
+                _verify_batch()
+            write, freeing = builder.result()
         try:
             answer = await self._batches.write(
                 write,

@@ -306,6 +306,11 @@ class StateStore(StateTransaction, Protocol):
         `configuration`: what the entry says of the members, if it does."""
         ...
 
+    def take_scan_work(self) -> int:
+        """Returns the work (`kvraft.machine.work`) of opening scans and passing over deleted rows since the
+        last call. It differs between nodes."""
+        ...
+
     @property
     def history(self) -> History: ...
 

@@ -33,6 +33,7 @@ def small_limits() -> Iterator[None]:
         patch.setattr(work, "UNPAUSED_QUEUES_MAX", 2)
         patch.setattr(fanout, "BATCH_SIZE", 2)
         patch.setattr(acknowledgements, "RECEIPT_MESSAGES_MAX", 1)
+        patch.setattr(acknowledgements, "STEP_MESSAGES_MAX", 2)
         patch.setattr(dead_letters, "ATTEMPTS_MAX", 3)
         patch.setattr(dead_letters, "KEPT_MAX", 20)
         patch.setattr(proposals, "HEAVY_WORK_MIN", 100)

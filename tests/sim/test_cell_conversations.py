@@ -17,6 +17,7 @@ from kvraft.machine.users.core import outbox, previews
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.media import media_rows, media_shares
 from kvraft.machine.users.queues import queues
+from kvraft.node.cells import foreign_rows
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.v1 import contact_pb2, group_pb2, history_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
@@ -403,3 +404,37 @@ def test_the_sends_of_one_device_keep_their_order(obstacle: str) -> None:
         assert [each for each in site.queue(CY) if each in names] == names
 
     on_three_cells(story)
+
+
+@chatting
+async def test_a_read_waits_for_a_backup_that_holds_back_many_previews(chat: Chat) -> None:
+    await chat.hold()
+    sends = [send(BOB, str(each), ANN, keep_history=True) for each in range(20)]
+    assert all(map(succeeded, (await chat.site.write(0, batch(*sends))).result.answers))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(previews, "APPLIED_AT_ONCE_MAX", 10)
+        assert len(await chat.history(ANN, BOB)) == len(sends), "a long backup only delays it"
+        reading = asyncio.create_task(chat.history(ANN, BOB))
+        assert not (await asyncio.wait([reading], timeout=1))[0]
+        await chat.settle()
+        assert len(await reading) == len(sends)
+
+
+@chatting
+async def test_the_foreign_rows_of_many_commands_are_read_in_steps(chat: Chat) -> None:
+    groups = [
+        {"group": {"group_id": f"group{each}"}, "owner_id": ANN, "member_ids": [BOB, CY]}
+        for each in range(10)
+    ]
+    requested: list[int] = []
+    distinct = foreign_rows._distinct
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(foreign_rows, "STEP_LOOKUPS_MAX", 10)
+        patch.setattr(
+            foreign_rows, "_distinct", lambda each: requested.append(len(each.keys)) or distinct(each)
+        )
+        written = await chat.site.write(
+            0, batch(*[Command(user_data={"create_group": each}) for each in groups])
+        )
+    assert [each.result.response.group.member_count for each in written.result.answers] == [3] * 10
+    assert 0 < max(requested) <= 10

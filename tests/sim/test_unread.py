@@ -194,3 +194,16 @@ def test_a_group_that_reads_a_message_costs_linear_in_its_members(members: int, 
         assert large < 4.6 * small
 
     on_three_cells(lambda site: story(Chat(site)))
+
+
+@chatting
+async def test_a_page_of_conversations_ends_after_a_bounded_number_of_rows(chat: Chat) -> None:
+    await apply_all(chat, [send(ANN, "m", f"peer{each}", keep_history=True) for each in range(20)])
+    request, pages = history_pb2.ListConversationsRequest(user_id=ANN), list[int]()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(history_service, "_WORK_MAX", 20)
+        while not pages or request.page_token:
+            response = await chat.client.read(request)
+            pages.append(len(response.conversations))
+            request.page_token = response.next_page_token
+    assert (sum(pages), max(pages) < 10) == (20, True)

@@ -58,7 +58,7 @@ def apply(
         return response
     if isinstance(response, (Message, Failed)):
         return result_of(space, kind, response)
-    return _in_steps(space, kind, response)
+    return in_steps(space, kind, response)
 
 
 def declaration_of(command: user_data_pb2.UserDataCommand) -> tuple[Declaration, Any]:
@@ -80,9 +80,10 @@ def reads_of(command: user_data_pb2.UserDataCommand) -> Callable[[StateReader], 
     return None if declared.reads is None else declared.reads(request)
 
 
-def _in_steps(
+def in_steps(
     space: UserSpace, kind: str, steps: Steps
 ) -> Generator[int, None, SendResult | UserDataResult | Failed]:
+    """Runs the steps of a handler, and returns the result of its command."""
     response = yield from steps
     return response if isinstance(response, SendResult) else result_of(space, kind, response)
 

@@ -23,6 +23,9 @@ from kvraft.node.cells.parts import Part
 from kvraft.node.cells.retry import STALL_S, Retries
 from kvraft.storage.interfaces import StateReader
 
+STEP_LOOKUPS_MAX = 4_000
+"""After this many, some 20 ms, the other commands of a round go on in a later turn of the event loop."""
+
 _Wanted = tuple[Part, Callable[[StateReader], object]]
 _Lacking = tuple[_Wanted, list[int]]
 """A command, and the cells from which it lacks rows."""
@@ -56,8 +59,11 @@ class ForeignRows:
 
     async def _round(self, wanted: list[_Wanted], rounds_left: int) -> None:
         attached, lacking, requests = [], list[_Lacking](), dict[int, ReadRowsRequest]()
+        lookups_max, later = self._rows.lookups + STEP_LOOKUPS_MAX, list[_Wanted]()
         for part, read in wanted:
-            if cell_ids := self._rows.note_missing(read, requests):
+            if self._rows.lookups > lookups_max:
+                later.append((part, read))
+            elif cell_ids := self._rows.note_missing(read, requests):
                 lacking.append(((part, read), cell_ids))
             elif (earlier := self._prerequisites(part)) or part.backlog:
                 self._branch(part, self._read_after(part, earlier))
@@ -69,6 +75,14 @@ class ForeignRows:
                 else:
                     attached.append(part)
         self._on_attached(attached)
+        if later:  # `gather` starts its tasks in the next turn
+            await asyncio.gather(self._read(lacking, requests, rounds_left), self._round(later, rounds_left))
+        else:
+            await self._read(lacking, requests, rounds_left)
+
+    async def _read(
+        self, lacking: list[_Lacking], requests: dict[int, ReadRowsRequest], rounds_left: int
+    ) -> None:
         if lacking and not rounds_left:
             error = RequestError.of(Reason.OVERLOADED, "the request reads too much from other cells")
             self._on_failed([part for (part, _), _ in lacking], error, self._host.cell_id)

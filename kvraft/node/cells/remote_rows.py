@@ -45,6 +45,8 @@ class RemoteRows:
         """The fetched rows that the last run has read."""
         self.shards_read: set[int | None] = set()
         """The shards in which the last run has looked for rows."""
+        self.lookups = 0
+        """The reads and scans of all runs."""
         self.revision = 0
         """The highest revision of the cells that have responded."""
         self.unavailable: set[int] = set()
@@ -96,6 +98,7 @@ class RemoteRows:
     def _is_local(self, key: bytes) -> bool:
         shard, table = shards.location(key), self._host.state.get(shards.TABLE)
         self.shards_read.add(shard)
+        self.lookups += 1
         return shard is None or table is None or (self._is_fresh and table[shard] in shards.SERVED)
 
     def get(self, key: bytes) -> bytes | None:

@@ -56,6 +56,7 @@ class GroupServicer(UserService):
     ) -> group_pb2.ListUserGroupsResponse:
         check_user_id("user_id", request.user_id)
         page = Page(request, "ListUserGroups", request.user_id)
+        await self._await_few_previews(request.user_id)
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
         user_of(state, request.user_id)
         header = self._header()

@@ -77,6 +77,7 @@ class HistoryServicer(UserService):
         page = Page(request, "ListConversations", request.user_id)
         if len(page.after) > _POSITION_BYTES_MAX:
             raise unknown_token()
+        await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
         return await self._read_available(partial(self._conversations, request, page))
 
@@ -116,6 +117,7 @@ class HistoryServicer(UserService):
         check_fields(request)
         names = request.user_id, request.peer_id, request.group_id
         page = Page(request, "GetConversation", *names, size_default=MEMBERS_MAX)
+        await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
         response = await self._read(partial(self._conversation, request, page))
         if request.group_id and response.read_markers:
@@ -154,6 +156,7 @@ class HistoryServicer(UserService):
         self, request: history_pb2.GetUnreadTotalRequest, _context: Context
     ) -> history_pb2.GetUnreadTotalResponse:
         check_fields(request)
+        await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision)
         total = await self._read_available(partial(_add_unread, request.user_id, None))
         while total.next_name:
@@ -172,6 +175,7 @@ class HistoryServicer(UserService):
         page = Page(request, "ListHistory", *names, str(is_forward))
         if len(page.after) not in (0, _REVISION_BYTES):
             raise unknown_token()
+        await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
         newest = None
         if request.peer_id and (is_forward or not (page.after or request.from_revision)):

@@ -66,6 +66,8 @@ class ReceiveService:
                     if relay.attachments:
                         relay.follow_hub()
                     await send_one(response)
+                    if stream.due:
+                        await asyncio.sleep(0)  # a write yields only when the transport is full
                 if relay.failure is not None:
                     raise relay.failure
                 if stream.has_ended:

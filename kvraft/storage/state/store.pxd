@@ -1,7 +1,9 @@
 cimport cython
 
 from kvraft.api.digest cimport row_change, row_hash
-from kvraft.storage.state.tables cimport Table
+from kvraft.storage.state.tables cimport ScanCost, Table
+
+cdef Py_ssize_t _SCAN_WORK, _TOMBSTONES_PER_WORK
 
 cdef class LayeredState:
     cdef public object history, lacks_room
@@ -10,7 +12,8 @@ cdef class LayeredState:
     cdef Table _active
     cdef readonly tuple _frozen
     cdef dict _cache
-    cdef Py_ssize_t _cache_bytes
+    cdef Py_ssize_t _cache_bytes, _scans
+    cdef ScanCost _scan_cost
 
     @cython.locals(table=Table, found=object, row=bytes)
     cpdef get(self, bytes key)

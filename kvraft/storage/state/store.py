@@ -15,7 +15,7 @@ from kvraft.storage.state import tables
 from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
 from kvraft.storage.state.rewrite import Rewrite, RewriteTarget
-from kvraft.storage.state.tables import ABSENT, ROW_OVERHEAD_BYTES, Table
+from kvraft.storage.state.tables import ABSENT, ROW_OVERHEAD_BYTES, ScanCost, Table
 
 SMALL_TABLE_ROWS = 512
 """Tables frozen by views are joined up to this size, in about 0.1 ms: else each of many views between
@@ -23,6 +23,7 @@ two flushes would leave a table that every read must look into."""
 CACHE_BYTES = 4 << 20
 CACHED_ROW_BYTES_MAX = 256
 """Limits of the cache of small rows read from the engine, such as the user row that every send needs."""
+_SCAN_WORK, _TOMBSTONES_PER_WORK = 3, 3
 
 
 class _Flush:
@@ -88,6 +89,7 @@ class LayeredState:
         self._cache: dict[bytes, bytes] = {}
         """Verified rows of `_reader`. The tables take precedence, so writes need not invalidate it."""
         self._cache_bytes = 0
+        self._scans, self._scan_cost = 0, ScanCost()
         self.history = History(engine.history)
         self._is_closed = False
 
@@ -113,7 +115,14 @@ class LayeredState:
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        return tables.scan((self._active, *self._frozen), self._reader, start, end, reverse=reverse)
+        self._scans += 1
+        layers = (self._active, *self._frozen)
+        return tables.scan(layers, self._reader, start, end, reverse=reverse, cost=self._scan_cost)
+
+    def take_scan_work(self) -> int:
+        work = _SCAN_WORK * self._scans + self._scan_cost.tombstones // _TOMBSTONES_PER_WORK
+        self._scans = self._scan_cost.tombstones = 0
+        return work
 
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         self._digest += row_change(key, value, previous)

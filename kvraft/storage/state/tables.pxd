@@ -5,3 +5,6 @@ cdef class Table:
     cdef public Py_ssize_t size_bytes
 
     cpdef put(self, bytes key, bytes value)
+
+cdef class ScanCost:
+    cdef public Py_ssize_t tombstones

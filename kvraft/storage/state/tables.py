@@ -18,6 +18,15 @@ ABSENT: Any = object()
 """Tells a key that is not in a table from a tombstone."""
 
 
+class ScanCost:
+    """Counts the tombstones that scans pass over."""
+
+    __slots__ = ("tombstones",)
+
+    def __init__(self) -> None:
+        self.tombstones = 0
+
+
 class Table:
     """Rows and tombstones (a value of None).
 
@@ -83,7 +92,13 @@ def get(tables: Iterable[Table], below: StateReader, key: bytes) -> bytes | None
 
 
 def scan(
-    tables: Iterable[Table], below: StateReader, start: bytes, end: bytes | None, *, reverse: bool
+    tables: Iterable[Table],
+    below: StateReader,
+    start: bytes,
+    end: bytes | None,
+    *,
+    reverse: bool,
+    cost: ScanCost | None = None,
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yields the newest values in key order; `tables` newest first. Lazy: a short page reads a short way."""
     if end is not None and start >= end:
@@ -96,6 +111,8 @@ def scan(
     for key, value in merge_layers([*layers, engine_rows], reverse=reverse):
         if value is not None:
             yield key, value
+        elif cost is not None:
+            cost.tombstones += 1
 
 
 def merge(tables: Iterable[Table]) -> Iterator[Row]:

@@ -10,7 +10,11 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import machine as machines
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.users.messages import acknowledgements
+from kvraft.raft.configuration import Configuration
+from kvraft.storage.state import LayeredState
 from kvraft.v1 import admin_pb2, message_pb2, session_pb2, user_data_pb2
+from tests.fakes.memory_engine import MemoryEngine
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.users.message_store import MessageStore
 
@@ -160,4 +164,60 @@ def test_a_large_fan_out_pauses_and_gives_the_same_state(*, is_scheduled: bool) 
             machine.allowance = allowance
         assert store.queue(users[-1], "f").live == 1
         outcomes.append((groups, store.state.rows, machine._work))
+    assert outcomes[0] == outcomes[1]
+
+
+def pauses_of(machine: Machine, data: bytes, allowance: int) -> tuple[list[Answer], int]:
+    """Applies an entry in turns. Returns its answers and the number of pauses."""
+    answers, pauses, machine.allowance = [], 0, allowance
+    for group in machine.apply(data, 1):
+        if group is None:
+            assert machine.allowance > -2 * allowance or not machine.is_amid_command, "a step is little work"
+            pauses, machine.allowance = pauses + 1, allowance
+        else:
+            answers += group.answers
+    return answers, pauses
+
+
+@pytest.mark.parametrize("is_undone", [False, True])
+def test_a_transaction_with_many_ranges_pauses_and_gives_the_same_state(*, is_undone: bool) -> None:
+    compare = {"start": b"0", "end": b":", "is_range": True, "relation": 3, "version": 5}
+    writes = [{"put": {"key": b"0", "value": b"new"}}, {"put": {"key": b"a", "lease_id": int(is_undone)}}]
+    inner = {"compares": [compare] * 10, "success": writes[1:]}
+    data = entry(Command(txn={"compares": [compare] * 10, "success": [writes[0], {"txn": inner}]}))
+    outcomes = []
+    for allowance, pauses_min in ((1 << 62, 0), (100, 10)):
+        machine = Machine(state := PlainState())
+        list(machine.apply(entry(many(100)), 1))
+        answers, pauses = pauses_of(machine, data, allowance)
+        assert pauses >= pauses_min
+        assert isinstance(answers[0].result, Failed) == is_undone
+        outcomes.append((answers, state.rows, machine._work))
+    assert outcomes[0] == outcomes[1]
+
+
+def test_passing_over_deleted_keys_uses_up_a_turn() -> None:
+    state = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
+    machine, delete = Machine(state), Command(delete_range={"limit": 1_000})
+    list(machine.apply(entry(many(900), delete), 1))
+    machine.local_work = state.take_scan_work
+    work_before = machine._work
+    assert pauses_of(machine, entry(*[delete] * 10), 300)[1] == 9
+    assert machine._work - work_before == 10, "other nodes may have flushed the deletions"
+
+
+def test_a_large_acknowledgement_pauses_and_gives_the_same_state(monkeypatch: pytest.MonkeyPatch) -> None:
+    ack = {"user_id": "bob", "device_id": "phone", "through_seq": 55, "seqs": [58]}
+    outcomes = []
+    for step, pauses_min in ((1_000, 0), (5, 5)):
+        monkeypatch.setattr(acknowledgements, "STEP_MESSAGES_MAX", step)
+        store = MessageStore()
+        for number in range(60):
+            store.send(request_receipt=True, sender_id=f"sender {number}" if number % 2 else "ada")
+        store.acknowledge(0, 6, 7, 20)
+        data = entry(Command(user_data={"acknowledge_messages": ack}))
+        answers, pauses = pauses_of(store.machine, data, 30)
+        assert pauses >= pauses_min
+        assert store.seqs() == [56, 57, 59, 60]
+        outcomes.append((answers, store.rows(), store.machine._work))
     assert outcomes[0] == outcomes[1]

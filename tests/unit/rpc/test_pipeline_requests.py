@@ -91,3 +91,15 @@ def test_scanning_does_not_change_a_unary_send(monkeypatch: pytest.MonkeyPatch) 
         expected = unary_outcome(request)
         monkeypatch.setattr(plain, "IS_ENABLED", True)
         assert unary_outcome(request) == expected
+
+
+def test_a_batch_of_large_transactions_is_validated_in_steps() -> None:
+    compare = {"range": {"prefix": b"key"}, "relation": "RELATION_LESS", "version": 5}
+    batch, store = WriteBatch(commands=[{"txn": {"compares": [compare] * 100}}] * 100), MessageStore()
+    CALL.set(Call(Calls(), "test"))
+    builder, steps = pipeline_requests.ListBuilder(batch), 1
+    while not builder.step(store.state):
+        steps += 1
+    assert steps >= batch.ByteSize() // pipeline_requests.STEP_BYTES_MAX >= 3
+    command = Command.FromString(builder.result()[0].command)
+    assert [len(each.txn.compares) for each in command.list.commands] == [100] * 100

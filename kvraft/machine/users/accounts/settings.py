@@ -36,8 +36,9 @@ def update(space: UserSpace, request: settings_pb2.UpdateUserSettingsRequest) ->
     if retention.of_user(row) != retention.of_user(previous):
         bounds = keys.of_user_range(request.user_id, history_rows.THREAD + history_rows.DIRECT)
         threads = islice(space.state.scan(*bounds), work.UNPAUSED_QUEUES_MAX + 1)
-        yield work.ahead_for_queues(sum(1 for _ in threads))
-        seen = previews.applied(space, previews.of_user(space.state, request.user_id))
+        previewed = previews.of_user(space.state, request.user_id)
+        yield work.ahead_for_queues(sum(1 for _ in threads) + len(previewed))
+        seen = yield from previews.applied(space, previewed)
         for row_key, _ in queues.rows_in_steps(space.state, *bounds):
             retention.recheck(space, history_rows.place_of(row_key), seen=seen.get(row_key))
             yield 0

@@ -10,9 +10,9 @@ previews to a copy in memory. A restore deletes them, so they are not part of a 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from heapq import merge
-from itertools import groupby
+from itertools import accumulate, groupby
 from operator import itemgetter
 
 from sortedcontainers import SortedDict
@@ -26,6 +26,8 @@ from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.storage.interfaces import StateReader
 
+APPLIED_AT_ONCE_MAX = 1_000
+"""Previews of up to 4 KiB that a read applies in some 40 ms."""
 _VISIBLE = ("keep_for_sender", "change", "joined", "left")
 _MARKERS = b"\xff"
 _DECODING_WORK = 4
@@ -100,30 +102,41 @@ def of_channel(space: UserSpace, user_id: str, source_id: str) -> Iterator[tuple
             yield _decode(row)
 
 
+def are_many(state: StateReader, user_id: str) -> bool:
+    """Returns whether applying a user's previews would stall the node."""
+    if state.get(shards.TABLE) is None:
+        return False
+    rows = state.scan(_prefix(user_id), _prefix(user_id) + _MARKERS)
+    return any(total > APPLIED_AT_ONCE_MAX for total in accumulate(work.of_row(row) for _, row in rows))
+
+
 def including(state: StateReader, user_id: str) -> StateReader:
     """Returns the state as it will be once a user's previews are applied."""
     found = of_user(state, user_id)
     if not found:
         return state
-    return _apply(state, found, features.LATEST)[0]
-
-
-def applied(space: UserSpace, found: Iterable[tuple[int, Effect]]) -> StateReader:
-    """Like `including`, for a command: applies these previews at its level, and counts the work."""
-    state, cost = _apply(space.state, found, space.level)
-    space.looked_at += cost
-    return state
-
-
-def _apply(state: StateReader, found: Iterable[tuple[int, Effect]], level: int) -> tuple[StateReader, int]:
-    copy, cost = _Overlay(state), 0
+    copy = _Overlay(state)
     for revision, effect in found:
-        space = UserSpace(KvSpace(copy, revision), effect.clock_ms, Touched(), level)
-        space.shards = state.get(shards.TABLE)
-        for _ in effects.receive(space, effect, revision):
-            pass
-        cost += _DECODING_WORK + space.work
-    return copy, cost
+        _apply(copy, revision, effect, features.LATEST)
+    return copy
+
+
+def applied(space: UserSpace, found: Iterable[tuple[int, Effect]]) -> Generator[int, None, StateReader]:
+    """Like `including`, for a command: applies these previews at its level, in steps, and counts the work."""
+    copy = _Overlay(space.state)
+    for revision, effect in found:
+        space.looked_at += _apply(copy, revision, effect, space.level)
+        yield 0
+    return copy
+
+
+def _apply(copy: _Overlay, revision: int, effect: Effect, level: int) -> int:
+    """Returns the work."""
+    space = UserSpace(KvSpace(copy, revision), effect.clock_ms, Touched(), level)
+    space.shards = copy.get(shards.TABLE)
+    for _ in effects.receive(space, effect, revision):
+        pass
+    return _DECODING_WORK + space.work
 
 
 class _Overlay:

@@ -15,7 +15,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
-from kvraft.machine.users.core.registry import Steps, command, reading
+from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import memberships
 from kvraft.machine.users.groups.memberships import Change, announce
@@ -32,7 +32,9 @@ def _actor(_: StateReader, request: Any) -> list[str]:
 
 
 def _creation_reads(request: group_pb2.CreateGroupRequest) -> Callable[[StateReader], object]:
-    return reading(*memberships.invitation_keys((request.owner_id, *request.member_ids), request.owner_id))
+    return lambda state: memberships.read_invited(
+        state, (request.owner_id, *request.member_ids), request.owner_id
+    )
 
 
 @command(
@@ -103,7 +105,7 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
 @command(
     "add_group_members",
     work=MEMBERS_MAX,
-    reads=lambda request: reading(*memberships.invitation_keys(request.user_ids, request.actor_id)),
+    reads=lambda request: lambda state: memberships.read_invited(state, request.user_ids, request.actor_id),
     awaits=lambda state, request: (*_actor(state, request), *request.user_ids),
 )
 def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> Steps:

@@ -16,6 +16,7 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history, history_rows, retention
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, message_pb2
 
 Change = message_pb2.MessageEvent.Membership
@@ -55,13 +56,11 @@ def _delete(space: UserSpace, row_key: bytes) -> None:
     space.delete(row_key, row)
 
 
-def invitation_keys(user_ids: Iterable[str], actor_id: str) -> list[bytes]:
-    """Returns the foreign rows that `invite` reads."""
-    return [
-        key
-        for each in user_ids
-        for key in (keys.user_key(each), keys.blocked_key(each, actor_id), incarnations.key(each))
-    ]
+def read_invited(state: StateReader, user_ids: Iterable[str], actor_id: str) -> None:
+    """Reads the foreign rows that `invite` needs."""
+    for each in user_ids:
+        for row_key in (keys.user_key(each), keys.blocked_key(each, actor_id), incarnations.key(each)):
+            state.get(row_key)
 
 
 def invite(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: str) -> list[str] | Failed:

@@ -11,10 +11,12 @@ cdef class _Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
     cdef object count
-    cdef dict receipts
+    cdef readonly dict receipts
 
     @cython.locals(queue=OpenQueue, row=QueueRow)
-    cdef through(self, through_seq)
+    cpdef bint through(self, through_seq) except -1
+    @cython.locals(queue=OpenQueue)
+    cpdef finish(self, list seqs, list nacks)
     cdef one(self, seq)
     cdef _acknowledge(self, seq, bytes encoded)
 

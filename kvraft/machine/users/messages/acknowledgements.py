@@ -6,16 +6,16 @@ acknowledgements, then failures, then receipts, which are ordinary messages and 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from functools import lru_cache
 
 from kvraft.api.reasons import Reason
+from kvraft.machine import work
 from kvraft.machine.plain import Acknowledgement, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts.fanout import Order
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.effects import Effect
-from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import dead_letters, queues
@@ -25,13 +25,15 @@ from kvraft.v1 import message_pb2, session_pb2
 
 RECEIPT_MESSAGES_MAX = 1_000
 """Message IDs in one receipt, which then fits the payload limit."""
+STEP_MESSAGES_MAX = 500
+"""A command that acknowledges more goes in steps of this size."""
 _HONORING_BLOCKS = Order(honors_blocks=True)
 
 
 @command("acknowledge_messages")
 def acknowledge(
     space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest
-) -> message_pb2.AcknowledgeMessagesResponse | Failed:
+) -> message_pb2.AcknowledgeMessagesResponse | Failed | Steps:
     """Deletes the acknowledged messages, and counts failures of the first remaining one."""
     # Slices, because iterating over a repeated field ends with a costly IndexError.
     acknowledgement = Acknowledgement(
@@ -42,7 +44,7 @@ def acknowledge(
 
 def apply(
     space: UserSpace, acknowledgement: Acknowledgement, nacks: list[message_pb2.Nack]
-) -> message_pb2.AcknowledgeMessagesResponse | Failed:
+) -> message_pb2.AcknowledgeMessagesResponse | Failed | Steps:
     """Like `acknowledge`, for a decoded request."""
     user_id, device_id = acknowledgement.user_id, acknowledgement.device_id
     refused = _refused(space, user_id, device_id, acknowledgement.epoch)
@@ -54,23 +56,29 @@ def apply(
     if highest_seq >= row.next_seq:
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
     acknowledging = _Acknowledging(space, queue)
+    if row.live > STEP_MESSAGES_MAX and max(through_seq - row.ack_floor, len(seqs)) > STEP_MESSAGES_MAX:
+        return _in_steps(acknowledging, queues.work_of(row), through_seq, seqs, nacks)
     acknowledging.through(through_seq)
-    for seq in seqs:
-        acknowledging.one(seq)
-    queue.settle()
-    failures = dead = 0
-    for nack in nacks:
-        if dead_letters.is_suspect(queue, nack.seq):
-            failures += 1
-            dead += dead_letters.count_failure(space, queue, nack.reason)
-    if acknowledging.count or failures:
-        queue.close()
-    if acknowledging.receipts:
-        _send_receipts(space, user_id, device_id, acknowledging.receipts)
-    response = message_pb2.AcknowledgeMessagesResponse()  # keyword arguments cost more than assignments
-    response.acknowledged, response.ack_floor = acknowledging.count, row.ack_floor
-    if dead:
-        response.dead = dead
+    response = acknowledging.finish(seqs, nacks)
+    for sender_id in acknowledging.receipts:
+        acknowledging.send_receipts(sender_id)
+    return response
+
+
+def _in_steps(
+    acknowledging: _Acknowledging,
+    work_ahead: int,
+    through_seq: int,
+    seqs: list[int],
+    nacks: list[message_pb2.Nack],
+) -> Steps:
+    yield work_ahead
+    while not acknowledging.through(through_seq):
+        yield 0
+    response = acknowledging.finish(seqs, nacks)
+    for sender_id in acknowledging.receipts:
+        acknowledging.send_receipts(sender_id)
+        yield work.QUEUE_WORK  # also if it is not queued
     return response
 
 
@@ -91,9 +99,60 @@ def _epoch_of(session: bytes) -> int:
     return session_pb2.Session.FromString(session).epoch
 
 
-def _send_receipts(space: UserSpace, user_id: str, device_id: str, receipts: Mapping[str, list[str]]) -> None:
-    """Queues a receipt for each sender, unless the sender is unknown, has a full queue or blocks the user."""
-    for sender_id, message_ids in receipts.items():
+class _Acknowledging:
+    """The acknowledgements of one command."""
+
+    __slots__ = ("_queue", "_space", "count", "receipts")
+
+    def __init__(self, space: UserSpace, queue: OpenQueue) -> None:
+        self._space = space
+        self._queue = queue
+        self.count = 0
+        self.receipts: dict[str, list[str]] = {}
+        """The IDs of the messages that request a receipt, by sender and in order."""
+
+    def through(self, through_seq: int) -> bool:
+        """Acknowledges up to `STEP_MESSAGES_MAX` messages up to this sequence number. Returns whether those
+        were all."""
+        queue, row = self._queue, self._queue.row
+        seq, count_max = row.ack_floor + 1, self.count + STEP_MESSAGES_MAX
+        while seq <= through_seq:
+            found = queues.first_from(self._space.state, queue.key, seq, row.next_seq)
+            if found is None or found[0] > through_seq:
+                break
+            if self.count == count_max:
+                queue.taken_through(found[0] - 1)
+                return False
+            self._acknowledge(found[0], found[1])
+            seq = found[0] + 1
+        queue.taken_through(through_seq)
+        return True
+
+    def finish(
+        self, seqs: list[int], nacks: list[message_pb2.Nack]
+    ) -> message_pb2.AcknowledgeMessagesResponse:
+        """Acknowledges single messages, counts the failures, and writes the queue."""
+        queue = self._queue
+        for seq in seqs:
+            self.one(seq)
+        queue.settle()
+        failures = dead = 0
+        for nack in nacks:
+            if dead_letters.is_suspect(queue, nack.seq):
+                failures += 1
+                dead += dead_letters.count_failure(self._space, queue, nack.reason)
+        if self.count or failures:
+            queue.close()
+        response = message_pb2.AcknowledgeMessagesResponse()  # keyword arguments cost more than assignments
+        response.acknowledged, response.ack_floor = self.count, queue.row.ack_floor
+        if dead:
+            response.dead = dead
+        return response
+
+    def send_receipts(self, sender_id: str) -> None:
+        """Queues the receipts for a sender, unless they are unknown, have a full queue or block the user."""
+        space, user_id, device_id = self._space, self._queue.user_id, self._queue.device_id
+        message_ids = self.receipts[sender_id]
         for number, first in enumerate(range(0, len(message_ids), RECEIPT_MESSAGES_MAX)):
             receipt = message_pb2.Receipt(
                 user_id=user_id,
@@ -113,33 +172,6 @@ def _send_receipts(space: UserSpace, user_id: str, device_id: str, receipts: Map
             effect = Effect(space, "enqueue", _HONORING_BLOCKS, outgoing(message))
             effect.is_optional = True
             effects.send(space, user_id, (sender_id,), effect)
-
-
-class _Acknowledging:
-    """The acknowledgements of one command."""
-
-    __slots__ = ("_queue", "_space", "count", "receipts")
-
-    def __init__(self, space: UserSpace, queue: OpenQueue) -> None:
-        self._space = space
-        self._queue = queue
-        self.count = 0
-        self.receipts: dict[str, list[str]] = {}
-        """The IDs of the messages that request a receipt, by sender and in order."""
-
-    def through(self, through_seq: int) -> None:
-        """Acknowledges all messages up to this sequence number."""
-        queue, row = self._queue, self._queue.row
-        seq = row.ack_floor + 1
-        if through_seq < seq:
-            return
-        while seq <= through_seq:
-            found = queues.first_from(self._space.state, queue.key, seq, row.next_seq)
-            if found is None or found[0] > through_seq:
-                break
-            self._acknowledge(found[0], found[1])
-            seq = found[0] + 1
-        queue.taken_through(through_seq)
 
     def one(self, seq: int) -> None:
         """Acknowledges one message, if it is still queued."""

@@ -9,6 +9,7 @@ from kvraft.machine.users.history cimport conversations, history_rows, unread
 from kvraft.machine.users.history.conversations cimport Conversation
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread
 
+cdef _store(UserSpace space, str user_id, Place place, Thread view, unread_before)
 cdef Thread _waiting_view(UserSpace space, str user_id, Place place)
 cdef Outgoing _event(UserSpace space, request, through_revision)
 cdef bint _has_received(UserSpace space, Conversation conversation, after, Entry last, str user_id) except -1

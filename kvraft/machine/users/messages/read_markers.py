@@ -52,7 +52,7 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     if user is None:
         return Failed(Reason.USER_NOT_FOUND, name=user_id)
     place = history_rows.view_of(user_id, request.peer_id, group_id)
-    conversation, row = conversations.find(space.foreign, place), space.get(place.thread())
+    conversation = conversations.find(space.foreign, place)
     previewed = [] if space.shards is None else _previewed(space, request)
     if conversation is None and not previewed:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
@@ -69,21 +69,16 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
         return response
     # A view has no more senders than entries since the last marker, nor than a group has members.
     senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if group_id else 1
-    yield work.ahead_for_queues(senders_max * DEVICES_MAX)
-    if row is None:
-        marker_key = previews.marker_key(user_id, place.name)
-        space.put(marker_key, view.read_revision.to_bytes(8), space.get(marker_key))
-    else:
-        change, view.unread = view.unread - unread_before, unread_before
-        unread.add(space, place, view, change)
-        space.put(place.thread(), view.encode(), row)
-        unread.catch_up(space, place.owner)
+    yield work.ahead_for_queues(senders_max * DEVICES_MAX + len(previewed))
+    _store(space, user_id, place, view, unread_before)
     if group_id:
         before = max(
             before, previewed[0].effect.revision - 1 if conversation is None else view.after_revision
         )
     elif previewed:  # retention may drop older entries for them
-        state = previews.applied(space, [(each.arrival_revision, each.effect) for each in previewed])
+        state = yield from previews.applied(
+            space, [(each.arrival_revision, each.effect) for each in previewed]
+        )
         conversation = conversations.find(state, place)
         last = None if conversation is None else conversation.last_entry(before, view.read_revision)
     event = _event(space, request, view.read_revision)
@@ -104,6 +99,19 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     effect.is_optional, effect.prepared = True, view.read_revision
     yield from Route(space, user_id, [group_id or event.user_id]).send(effect)
     return response
+
+
+def _store(space: UserSpace, user_id: str, place: Place, view: Thread, unread_before: int) -> None:
+    """Writes a view whose marker has moved, or only the marker if the conversation has no row yet."""
+    row = space.get(place.thread())
+    if row is None:
+        marker_key = previews.marker_key(user_id, place.name)
+        space.put(marker_key, view.read_revision.to_bytes(8), space.get(marker_key))
+        return
+    change, view.unread = view.unread - unread_before, unread_before
+    unread.add(space, place, view, change)
+    space.put(place.thread(), view.encode(), row)
+    unread.catch_up(space, place.owner)
 
 
 def _waiting_view(space: UserSpace, user_id: str, place: Place) -> Thread:

@@ -1,0 +1,3 @@
+from kvraft.machine.space cimport KvSpace
+
+cpdef holds(KvSpace space, compare)
