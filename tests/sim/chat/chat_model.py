@@ -262,6 +262,7 @@ class Model:
         places = {(user_id, peer_id): history_rows.direct(user_id, peer_id) for peer_id in USERS}
         places[GROUP] = history_rows.group_view(user_id, GROUP)
         activity, direct_unread = [], 0
+        total, uncounted = stored_unread.find(self._state, keys.user_key(user_id))
         for log, place in places.items():
             expected = [each for each in self._logs[log] if user_id in each.readers]
             conversation = conversations.find(self._state, place)
@@ -269,7 +270,8 @@ class Model:
                 raise Violation(f"{user_id} should see {expected} in {log}, and has {conversation}")
             if conversation is not None:
                 count = self._check_conversation(user_id, log, conversation, expected)
-                direct_unread += 0 if log == GROUP else count
+                is_stored = log != GROUP and (not uncounted or place.name < uncounted)  # not below level 3
+                direct_unread += count if is_stored else 0
                 activity.append((expected[-1].revision, place.name))
         listed = [
             place.name
@@ -278,7 +280,7 @@ class Model:
         ]
         if listed != [name for _, name in sorted(activity, reverse=True)]:
             raise Violation(f"the conversations of {user_id} are listed as {listed}, not by {activity}")
-        if (total := stored_unread.find(self._state, keys.user_key(user_id))[0]) != direct_unread:
+        if total != direct_unread:
             raise Violation(f"{user_id} has an unread total of {total}, not {direct_unread}")
 
     def _check_conversation(self, user_id, log, conversation, expected):
