@@ -147,7 +147,10 @@ class Caller:
         return await self._send(failover.attempts(repeatable=has_key or known.is_repeatable), known, request)
 
     async def _send(self, attempts: Attempts, method: Method[Message], request: Message) -> Message:
-        return await attempts.call(method, request)
+        response = await attempts.call(method, request)
+        if (header := getattr(response, "header", None)) is not None:
+            self._nodes.follow_leader(header, self._headers)
+        return response
 
     async def _status(
         self,

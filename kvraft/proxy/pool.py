@@ -6,6 +6,7 @@ therefore counts the calls on each connection and opens another when all are ful
 
 from __future__ import annotations
 
+import random
 import secrets
 from collections.abc import Callable
 from functools import partial
@@ -16,7 +17,7 @@ import grpc.aio
 
 from kvraft.api.authorization import ANONYMOUS, CLIENT_HEADER
 from kvraft.client.wire.endpoint import Endpoint, parse_endpoints
-from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.failover import Failover, _InUse
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.token import Headers, ShownToken
 from kvraft.tls.files import TlsFiles
@@ -26,6 +27,7 @@ TOKEN_CHARACTERS_MAX = 15_000
 """Keeps a call's metadata below the nodes' limit of 16 KiB."""
 FIXED_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
 """By default, fast transfers grow the window to tens of MiB, which every stalled stream then fills."""
+_RNG = random.Random()
 
 Options = tuple[tuple[str, int], ...]
 
@@ -185,12 +187,12 @@ class PooledFailover(Failover):
 
     def __init__(self, pool: Pool, headers: Headers, follows: Failover | None = None) -> None:
         """`follows`: shares its current node, so that only one caller has to discover a failure."""
-        super().__init__(pool.addresses, pool.timeout_s)
-        self.links = _PooledLinks(pool, headers)
-        self.binding = self.links.binding
-        self._endpoints = tuple(Endpoint(address, self.links) for address in pool.addresses)
-        if follows is not None:
-            self._in_use = follows._in_use
+        # Every call of an end user makes one, so it skips the expensive constructor of the base class.
+        self.links = links = _PooledLinks(pool, headers)
+        self.binding, self.rng, self.timeout_s = links.binding, _RNG, pool.timeout_s
+        self.near = self.router = None
+        self._endpoints = tuple([Endpoint(address, links) for address in pool.addresses])
+        self._in_use = _InUse() if follows is None else follows._in_use
 
     def start_at(self, index: int) -> None:
         """Makes the endpoint at `index` the current one."""

@@ -7,8 +7,9 @@ import asyncio
 import copy
 import itertools
 import math
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.api.reasons import Reason
@@ -21,9 +22,12 @@ from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving, heal
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.pool import FIXED_WINDOW, Pool, PooledFailover, headers_for
 from kvraft.tls.files import TlsFiles
+from kvraft.v1.common_pb2 import ResponseHeader
 
 LEADER_S = 1.0
 """How long the leader's address is cached."""
+FOLLOW_S = 5.0
+"""The minimum time between two attempts to move end users' calls to the leader."""
 NODE_S = 1.0
 """How long a successful health check is cached."""
 STREAMS_PER_TURN = 500
@@ -50,12 +54,31 @@ class Nodes:
         count = len(self.calls.addresses)
         self._healthy = [HealthyNode(self.calls, (index + 1) % count) for index in range(count)]
         self._opened = itertools.count()
+        self._following: asyncio.Task[None] | None = None
+        self._follow_due_s = -math.inf
         self.on_outage: set[Callable[[], object]] = set()
         """Each ends a stream that can continue in another cell."""
 
     def to_leader(self, headers: Headers) -> KnownLeader:
         """Returns a caller's route to the leader."""
         return KnownLeader(self.leader, self.streams, headers)
+
+    def follow_leader(self, header: ResponseHeader, headers: Headers) -> None:
+        """Moves end users' calls to the leader after a response from a follower, to save a hop."""
+        if header.leader_id not in (0, header.member_id) and time.monotonic() >= self._follow_due_s:
+            self._follow_due_s = math.inf
+            self._following = asyncio.create_task(self._move_to_leader(headers))
+
+    async def _move_to_leader(self, headers: Headers) -> None:
+        try:
+            with suppress(KvraftError):
+                address = await self.leader.find(headers)
+                for endpoint in self.current.endpoints[1:]:
+                    # The followers may reach a leader that the gateway cannot.
+                    if endpoint.address == address and await health_of(endpoint):
+                        self.current.use(endpoint)
+        finally:
+            self._follow_due_s = time.monotonic() + FOLLOW_S
 
     def assign(self) -> HealthyNode:
         """Returns the node for a new stream."""
@@ -73,6 +96,9 @@ class Nodes:
 
     async def close(self) -> None:
         """Closes all connections."""
+        if self._following is not None:
+            self._following.cancel()
+            await asyncio.wait((self._following,))
         await self.leader.close()
         await self.streams.close()
         await self.media.close()
