@@ -172,8 +172,8 @@ GATEWAY_QUEUE_S_MAX = 2
 """Maximum wait in a queue. It is longer than a leader election, and shorter than most clients' timeouts."""
 GATEWAY_RETRY_AFTER_S_MAX = 30
 """Maximum retry delay of a refusal."""
-GATEWAY_HOLD_S_MAX = 10
-"""Maximum time for which a request is held if it is retried before its retry delay is over."""
+GATEWAY_HOLD_S_MAX = 25
+"""Maximum delay of a refusal for a request that was retried too early. Proxies commonly wait 30 s or more."""
 
 # --- Authentication and RBAC ---
 

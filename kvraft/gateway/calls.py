@@ -119,7 +119,7 @@ class Call:
                     self._upload.charge(len(body) * (1 if self._writes else _READ_COPIES))
                     if self._writes:
                         await self._upload.wait_for_turn(self._timeout_s or _QUEUE_TIMEOUT_S)
-                        retried = None  # holding an early retry would block the writes behind it
+                    retried = None  # holding its refusal back would tie up the budget
                 kind = Kind.SET_UP if is_stream else kind_of(name)
                 self._timeout_s = await self._slot.acquire(self.token, retried, kind, self._timeout_s)
                 request = await decode(body)

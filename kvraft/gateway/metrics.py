@@ -113,7 +113,8 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         Kind.GAUGE,
         "kvraft_gateway_admission_requests",
-        "Requests that are `in_flight`, `queued` for a slot, or `held` because they were retried too early.",
+        "Requests that are `in_flight`, `queued` for a slot, or `held` before a refusal because they were "
+        "retried too early.",
         lambda seen: {
             ("in_flight",): seen.slots.admission.in_flight,
             ("queued",): seen.slots.admission.queued,

@@ -11,8 +11,8 @@ from functools import cache
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
-from kvraft.client.errors import Unauthenticated
-from kvraft.gateway.calls import token_of
+from kvraft.client.errors import KvraftError
+from kvraft.gateway.calls import timeout_of, token_of
 from kvraft.gateway.grpc_frames import HEADERS, trailers_of
 from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.routes import Router
@@ -35,26 +35,25 @@ async def refuse_early(
     if method.client_streaming or method.server_streaming or _EVENTS in headers.get(b"accept", b""):
         return receive
     try:
-        token, kind = token_of(headers), kind_of(method.name)
-    except Unauthenticated:
+        token, timeout_s, kind = token_of(headers), timeout_of(headers), kind_of(method.name)
+    except KvraftError:
         return receive
     if not slots.is_full(token, kind):
         return receive
-    first = await receive()
-    if first["type"] == "http.request" and not first.get("more_body"):
-        request = (method.name, scope["raw_path"] + scope["query_string"], first.get("body", b""))
-        if (retry_after_ms := slots.refuse_now(token, request, kind)) is not None:
-            scope[METHOD], response = method.name, _response(retry_after_ms)
-            # Middleware appends to the headers.
-            await send({"type": "http.response.start", "status": 429, "headers": response.raw_headers.copy()})
-            await send({"type": "http.response.body", "body": response.body})
-            return None
-    unread = [first]
+    unread = [await receive()]
+    if unread[0]["type"] != "http.request" or unread[0].get("more_body"):
 
-    async def replay() -> Message:
-        return unread.pop() if unread else await receive()
+        async def replay() -> Message:
+            return unread.pop() if unread else await receive()
 
-    return replay
+        return replay
+    scope[METHOD], target = method.name, scope["raw_path"] + scope["query_string"]
+    refusing = slots.refuse(token, (method.name, target, unread.pop().get("body", b"")), kind, timeout_s)
+    response = _response(await refusing)  # the body is freed while the refusal is held back
+    # Middleware appends to the headers.
+    await send({"type": "http.response.start", "status": 429, "headers": response.raw_headers.copy()})
+    await send({"type": "http.response.body", "body": response.body})
+    return None
 
 
 async def refuse_grpc(send: Send, retry_after_ms: int) -> None:

@@ -7,8 +7,9 @@ holds none. Three rules keep callers from harming each other:
   something that the others do not need, such as a cell that is down.
 - A caller's requests queue behind those of other callers while it has many outstanding, or after its last one
   has stalled and failed.
-- A refused request that returns before its retry delay is over is held for the rest of that delay. Refusing
-  it again at once would let clients without backoff use all the CPU for refusals.
+- If a refused request returns before its retry delay is over and is refused again, that refusal is held back
+  until slots are free. Otherwise clients without backoff would use all the CPU for refusals. A held request
+  never starts, because its client may have given up.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter, OrderedDict
-from collections.abc import Hashable
+from collections.abc import Awaitable, Hashable
 from functools import partial
 from typing import TypeVar
 
@@ -24,7 +25,7 @@ from kvraft.api.limits import GATEWAY_HOLD_S_MAX
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.attempts import is_retried
 from kvraft.proxy.admission import RETRY_S_MIN, Admission, Kind
-from kvraft.proxy.problems import Overloaded, stopping
+from kvraft.proxy.problems import Overloaded
 
 OUTSTANDING_MAX = 32
 """A caller's requests beyond this number are bulk requests."""
@@ -38,6 +39,7 @@ _LATENCY_S_MAX = 2.0
 """Limits the effect of slow administrative calls on the mean."""
 _LATENCY_WEIGHT = 1 / 64
 _SWEEP_S = 0.05
+_SWEEPS_TO_FILL = 4
 
 _KINDS = {
     **dict.fromkeys(
@@ -61,8 +63,8 @@ class Slots:
     def __init__(self, admission: Admission | None = None) -> None:
         self.admission = admission or Admission()
         self.refused = 0
-        self.held: set[asyncio.Future[None]] = set()
-        """One for each early retry, to wake it."""
+        self.held = OrderedDict[asyncio.Future[None], None]()
+        """One for each refusal that is held back, to release it. Oldest first."""
         self._taken = OrderedDict[Slot, None]()
         """Oldest first."""
         self._outstanding = Counter[str]()
@@ -73,11 +75,11 @@ class Slots:
         """By the hash of the token."""
         self._latency_s = 0.0
         """The moving average of unary calls that the cluster responded to."""
-        self._sweep: asyncio.TimerHandle | None = None
+        self._sweeping: asyncio.TimerHandle | None = None
         self._is_stopping = False
 
     def stop(self) -> None:
-        """Refuses the requests that are held."""
+        """Releases the refusals that are held back."""
         self._is_stopping = True
         for held in self.held:
             _wake(held)
@@ -86,13 +88,10 @@ class Slots:
         """Returns whether a request would be refused at once."""
         return self.admission.is_full(self._kind_for(token, kind, self._outstanding.get(token, 0)))
 
-    def refuse_now(self, token: str, request: Hashable, kind: Kind) -> int | None:
-        """Records the refusal of a request whose queue is full, and returns its retry delay in milliseconds.
-        Returns None for an early retry, which must call `Slot.acquire` to be held."""
-        if self.is_early(token, request):
-            return None
+    def refuse(self, token: str, request: Hashable, kind: Kind, timeout_s: float | None) -> Awaitable[int]:
+        """Refuses a request whose queue is full, and returns its retry delay in milliseconds."""
         kind = self._kind_for(token, kind, self._outstanding.get(token, 0))
-        return self.note_refusal(token, request, self.admission.refuse_now(kind))
+        return self._refuse(token, hash(request), self.admission.refuse_now(kind), timeout_s or math.inf)
 
     def _kind_for(self, token: str, kind: Kind, others: int) -> Kind:
         return Kind.BULK if others >= OUTSTANDING_MAX or hash(token) in self._stalled_callers else kind
@@ -107,22 +106,25 @@ class Slots:
         _remember(self._retry_at_s, hash((token, request)), asyncio.get_running_loop().time() + retry_after_s)
         return math.ceil(retry_after_s * 10) * 100  # few distinct values, so that responses can be cached
 
+    async def _refuse(self, token: str, request: int | None, retry_after_s: float, left_s: float) -> int:
+        """`request` is a hash, so that a held refusal keeps no body in memory."""
+        if request is not None and left_s > 0 and self.is_early(token, request):
+            await self._hold(min(GATEWAY_HOLD_S_MAX, left_s / 2))
+        return self.note_refusal(token, request, retry_after_s)
+
     async def _wait(self, token: str, request: Hashable, kind: Kind, timeout_s: float | None) -> None:
-        """Returns with a slot of `admission`. Raises Overloaded, Problem."""
-        loop, key = asyncio.get_running_loop(), hash((token, request))
-        # A request that starts just before its deadline would only waste the work.
-        patience_s = math.inf if timeout_s is None else timeout_s / 2
-        began_s = loop.time()
-        if request is not None and (early_s := self._retry_at_s.pop(key, 0.0) - began_s) > 0:
-            await self._hold(min(early_s, GATEWAY_HOLD_S_MAX, patience_s / 2))
+        """Returns with a slot of `admission`. Raises Overloaded."""
+        loop = asyncio.get_running_loop()
+        ends_s = loop.time() + (timeout_s or math.inf)
         outcome: asyncio.Future[float | None] = loop.create_future()
         kind = self._kind_for(token, kind, self._outstanding[token] - 1)
         self.admission.submit(partial(self._start, outcome), partial(_refuse, outcome), kind=kind)
-        if self._sweep is None:
-            self._release_stalled()
+        if self._sweeping is None:
+            self._sweep()
         expiry = None
         if timeout_s is not None and not outcome.done():
-            expiry = loop.call_at(began_s + patience_s, _refuse, outcome, RETRY_S_MIN)
+            # A request that starts just before its deadline would only waste the work.
+            expiry = loop.call_later(timeout_s / 2, _refuse, outcome, RETRY_S_MIN)
         try:
             retry_after_s = await outcome
         except asyncio.CancelledError:
@@ -132,25 +134,28 @@ class Slots:
         finally:
             if expiry is not None:
                 expiry.cancel()
-        if retry_after_s is None and timeout_s is not None and loop.time() >= began_s + timeout_s:
+        left_s = ends_s - loop.time()
+        if retry_after_s is None:
+            if left_s > 0:
+                return
             self.admission.release(is_completed=False)  # the event loop lags
-            retry_after_s = RETRY_S_MIN
-        if retry_after_s is not None:
-            raise Overloaded(self.note_refusal(token, request, retry_after_s))
+        key = None if request is None else hash(request)
+        raise Overloaded(await self._refuse(token, key, retry_after_s or RETRY_S_MIN, left_s))
 
     async def _hold(self, seconds: float) -> None:
-        if len(self.held) < HELD_MAX and not self._is_stopping:
-            loop = asyncio.get_running_loop()
-            held: asyncio.Future[None] = loop.create_future()
-            timer = loop.call_later(seconds, _wake, held)
-            self.held.add(held)
-            try:
-                await held
-            finally:
-                self.held.remove(held)
-                timer.cancel()
-        if self._is_stopping:
-            raise stopping()
+        if len(self.held) >= HELD_MAX or self._is_stopping:
+            return
+        loop = asyncio.get_running_loop()
+        held: asyncio.Future[None] = loop.create_future()
+        timer = loop.call_later(seconds, _wake, held)
+        self.held[held] = None
+        if self._sweeping is None:
+            self._sweep()
+        try:
+            await held
+        finally:
+            self.held.pop(held, None)
+            timer.cancel()
 
     def _start(self, outcome: asyncio.Future[float | None]) -> None:
         if outcome.done():
@@ -158,14 +163,16 @@ class Slots:
         else:
             outcome.set_result(None)
 
-    def _release_stalled(self) -> None:
-        """Repeats itself while requests wait."""
-        loop = asyncio.get_running_loop()
+    def _sweep(self) -> None:
+        """Frees the slots of stalled requests, and lets held clients retry as far as slots are free."""
+        loop, admission = asyncio.get_running_loop(), self.admission
         started_s = loop.time() - max(STALL_S_MIN, STALL_FACTOR * self._latency_s)
         while self._taken and next(iter(self._taken)).started_s < started_s:
             self._taken.popitem(last=False)
             self.admission.release(is_completed=False)
-        self._sweep = loop.call_later(_SWEEP_S, self._release_stalled) if self.admission.queued else None
+        for _ in range(min(len(self.held), (admission.limit - admission.in_flight) // _SWEEPS_TO_FILL)):
+            _wake(self.held.popitem(last=False)[0])
+        self._sweeping = loop.call_later(_SWEEP_S, self._sweep) if admission.queued or self.held else None
 
 
 class Slot:
@@ -207,9 +214,9 @@ class Slot:
     async def acquire(
         self, token: str, request: Hashable, kind: Kind, timeout_s: float | None = None
     ) -> float | None:
-        """Waits for a slot, and returns what is left of the caller's timeout. Raises Overloaded, Problem.
+        """Waits for a slot, and returns what is left of the caller's timeout. Raises Overloaded.
 
-        `request` is equal for the retries of one request; with None, they are never held.
+        `request` is equal for the retries of one request; with None, its refusal is never held back.
         """
         if self.try_acquire(token):
             return timeout_s
@@ -257,5 +264,6 @@ def _decrement(counts: Counter[str], token: str) -> None:
 
 def _remember(recent: OrderedDict[int, ValueT], key: int, value: ValueT) -> None:
     recent[key] = value
+    recent.move_to_end(key)
     if len(recent) > REMEMBERED_MAX:
         recent.popitem(last=False)

@@ -252,3 +252,17 @@ def test_more_tokens_than_one_connection_has_streams(site: Site) -> None:
         for user, stream in zip(users[::-100], streams[::-100], strict=True):
             site.send(user)
             assert next_event(stream)["message"]["userId"] == user
+
+
+def test_calls_move_to_the_leader(site: Site) -> None:
+    token, cluster = site.login("lea"), site.cluster
+
+    def responder(gateway: Front) -> tuple[str, str]:
+        header = gateway.ask("GET", "/v1/users/lea/devices", headers=bearer(token)).json["header"]
+        return header["memberId"], header["leaderId"]
+
+    follower, leader = responder(site.gateway)
+    endpoints = ",".join(cluster.members[int(each)].client_address for each in (follower, leader))
+    with front(endpoints, *tls_flags(cluster.tls), f"--timeout={PATIENCE_S}") as gateway:
+        assert responder(gateway) == (follower, leader) != (leader, leader)
+        until(lambda: responder(gateway) == (leader, leader), "the leader responds")

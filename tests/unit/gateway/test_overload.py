@@ -154,7 +154,7 @@ def test_an_early_retry_is_held_and_a_new_request_is_not(monkeypatch: pytest.Mon
             assert (await Exchange(gateway, "PUT /v1/keys/a", {}, body(b"2")).response())[0] == 429
             assert retry.sent == []
             await gateway.stop()
-            assert (await retry.response())[0] == 503
+            assert (await retry.response())[0] == 429
 
     asyncio.run(story())
 

@@ -14,7 +14,7 @@ import pytest
 from kvraft.client.errors import Unavailable
 from kvraft.gateway.slots import Slot, Slots
 from kvraft.proxy.admission import Admission, Kind
-from kvraft.proxy.problems import Overloaded, Problem
+from kvraft.proxy.problems import Overloaded
 from tests.sim.cells.virtual_loop import VirtualLoop
 
 TIMEOUT_S = 5.0
@@ -84,7 +84,7 @@ def run(story: Callable[[Site], Coroutine[Any, Any, None]]) -> Site:
         loop.run_until_complete(whole())
     finally:
         loop.close()
-    assert (site.slots.admission.in_flight, site.slots.admission.queued, site.slots.held) == (0, 0, set())
+    assert (site.slots.admission.in_flight, site.slots.admission.queued, site.slots.held) == (0, 0, {})
     assert all(task.cancelled() or task.exception() is None for task in site.tasks)
     return site
 
@@ -145,14 +145,13 @@ def test_a_request_whose_deadline_passes_in_the_queue_never_starts() -> None:
     run(story)
 
 
-def test_a_gateway_that_stops_holds_no_request() -> None:
+def test_held_clients_return_as_soon_as_the_overload_ends() -> None:
     async def story(site: Site) -> None:
-        await site.offer("user", 500, 3 * RATE, 3)
-        assert await site.call("page", 0, timeout_s=0.01) == "refused"
-        retry = asyncio.create_task(site.call("page", 0))
-        await asyncio.sleep(0.1)
-        site.slots.stop()
-        with pytest.raises(Problem, match="stopping"):
-            await asyncio.wait_for(retry, 0.01)
+        async def retry(token: str) -> None:
+            while await site.call(token, 0) != "ok":  # noqa: ASYNC110
+                await asyncio.sleep(0.5)
+
+        async with asyncio.timeout(1.25 * 3_000 / RATE):
+            await asyncio.gather(*(retry(f"page{index}") for index in range(3_000)))
 
     run(story)
