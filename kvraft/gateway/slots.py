@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Awaitable, Hashable
 from functools import partial
 from typing import TypeVar
@@ -67,7 +67,7 @@ class Slots:
         """One for each refusal that is held back, to release it. Oldest first."""
         self._taken = OrderedDict[Slot, None]()
         """Oldest first."""
-        self._outstanding = Counter[str]()
+        self._outstanding = dict[str, int]()
         """By token: requests that wait or have started."""
         self._retry_at_s = OrderedDict[int, float]()
         """By the hash of a refused request."""
@@ -98,12 +98,12 @@ class Slots:
 
     def is_early(self, token: str, request: Hashable) -> bool:
         """Returns whether a refused request has returned before its retry delay was over."""
-        return self._retry_at_s.get(hash((token, request)), 0.0) > asyncio.get_running_loop().time()
+        return self._retry_at_s.get(hash((token, request)), 0.0) > self.admission.clock()
 
     def note_refusal(self, token: str, request: Hashable, retry_after_s: float) -> int:
         """Records a refusal, and returns its retry delay in milliseconds."""
         self.refused += 1
-        _remember(self._retry_at_s, hash((token, request)), asyncio.get_running_loop().time() + retry_after_s)
+        _remember(self._retry_at_s, hash((token, request)), self.admission.clock() + retry_after_s)
         return math.ceil(retry_after_s * 10) * 100  # few distinct values, so that responses can be cached
 
     async def _refuse(self, token: str, request: int | None, retry_after_s: float, left_s: float) -> int:
@@ -194,7 +194,7 @@ class Slot:
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         if self._token is None:
             return
-        slots, latency_s = self._slots, asyncio.get_running_loop().time() - self.started_s
+        slots, latency_s = self._slots, self._slots.admission.clock() - self.started_s
         if error is None or (isinstance(error, KvraftError) and not is_retried(error)):
             slots._latency_s += (min(latency_s, _LATENCY_S_MAX) - slots._latency_s) * _LATENCY_WEIGHT
             if slots._stalled_callers:
@@ -205,9 +205,10 @@ class Slot:
 
     def try_acquire(self, token: str) -> bool:
         """Takes a slot if one is free."""
-        if not self._slots.admission.try_acquire():
+        slots = self._slots
+        if not slots.admission.try_acquire():
             return False
-        self._slots._outstanding[token] += 1
+        slots._outstanding[token] = slots._outstanding.get(token, 0) + 1
         self._take(token)
         return True
 
@@ -220,8 +221,8 @@ class Slot:
         """
         if self.try_acquire(token):
             return timeout_s
-        slots, began_s = self._slots, asyncio.get_running_loop().time()
-        slots._outstanding[token] += 1
+        slots, began_s = self._slots, self._slots.admission.clock()
+        slots._outstanding[token] = slots._outstanding.get(token, 0) + 1
         try:
             await slots._wait(token, request, kind, timeout_s)
         except BaseException:
@@ -241,7 +242,7 @@ class Slot:
             slots.admission.release()
 
     def _take(self, token: str) -> None:
-        self._token, self.started_s = token, asyncio.get_running_loop().time()
+        self._token, self.started_s = token, self._slots.admission.clock()
         self._slots._taken[self] = None
 
 
@@ -255,7 +256,7 @@ def _refuse(outcome: asyncio.Future[float | None], retry_after_s: float) -> None
         outcome.set_result(retry_after_s)
 
 
-def _decrement(counts: Counter[str], token: str) -> None:
+def _decrement(counts: dict[str, int], token: str) -> None:
     if counts[token] > 1:
         counts[token] -= 1
     else:

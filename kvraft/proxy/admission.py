@@ -15,6 +15,7 @@ import random
 from collections import deque
 from collections.abc import Callable
 from enum import IntEnum
+from functools import cached_property
 
 from kvraft.api.limits import (
     GATEWAY_IN_FLIGHT_MAX,
@@ -81,6 +82,11 @@ class Admission:
         self._expiry: asyncio.TimerHandle | None = None
         self._is_starting = False
 
+    @cached_property
+    def clock(self) -> Callable[[], float]:
+        """The event loop's clock. Looking up the loop for each request would cost a system call."""
+        return asyncio.get_running_loop().time
+
     def submit(
         self,
         start: Callable[[], None],
@@ -105,17 +111,14 @@ class Admission:
         queue = self._queues[kind]
         if len(queue.waiters) <= self.limit // 2:
             return False
-        return (
-            len(queue.waiters) >= GATEWAY_QUEUED_MAX
-            or asyncio.get_running_loop().time() < queue.short_until_s
-        )
+        return len(queue.waiters) >= GATEWAY_QUEUED_MAX or self.clock() < queue.short_until_s
 
     def refuse_now(self, kind: Kind) -> float:
         """Records the refusal of a request, and returns its retry delay in seconds.
 
         Each refusal books the next free time, so the delays grow with the excess demand.
         """
-        now_s = asyncio.get_running_loop().time()
+        now_s = self.clock()
         self._queues[kind].short_until_s = now_s + CALM_S
         backlog_s = min(
             max(self._booked_until_s - now_s, 0.0) + WINDOW_S / self.limit, GATEWAY_RETRY_AFTER_S_MAX
@@ -135,8 +138,11 @@ class Admission:
         """Ends one started request. `is_completed` is False if it was dropped without work."""
         self.in_flight -= 1
         self._completed += is_completed
-        now_s = asyncio.get_running_loop().time()
-        self._adapt(now_s)
+        now_s = self.clock()
+        if now_s - self._window_began_s >= WINDOW_S:
+            self._adapt(now_s)
+        elif is_completed and self._completed > self._completed_before and self.limit < self._limit_max:
+            self.limit += 1
         if self.queued and not self._is_starting:
             self._start_waiters(now_s)
 

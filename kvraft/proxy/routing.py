@@ -55,7 +55,7 @@ class Nodes:
         self._healthy = [HealthyNode(self.calls, (index + 1) % count) for index in range(count)]
         self._opened = itertools.count()
         self._following: asyncio.Task[None] | None = None
-        self._follow_due_s = -math.inf
+        self._follow_due_s = -math.inf if count > 1 else math.inf
         self.on_outage: set[Callable[[], object]] = set()
         """Each ends a stream that can continue in another cell."""
 
