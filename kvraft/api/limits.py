@@ -129,6 +129,8 @@ FRAME_CALLS_MAX = 128
 """Maximum calls in a frame."""
 DEVICE_CALLS_MAX = 16
 """Calls of a connection that run at a time. Further ones wait, and the connection is not read meanwhile."""
+DEVICE_READS_MAX = 2
+"""Reads among them that run at a time, because a response can have 3 MiB."""
 MULTIPLEX_COMMANDS_MAX = 256
 """Maximum commands in a request from a gateway to a node."""
 MULTIPLEX_OPENING_MAX = 64

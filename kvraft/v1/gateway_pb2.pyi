@@ -54,7 +54,7 @@ class MultiplexRequest(_message.Message):
 class MultiplexResponse(_message.Message):
     __slots__ = ("events",)
     class Event(_message.Message):
-        __slots__ = ("handle", "frame", "opened", "delivered_through_seq", "responded_id", "failed", "presence_status", "closed_status", "refreshed")
+        __slots__ = ("handle", "frame", "opened", "delivered_through_seq", "responded_id", "failed", "presence_status", "closed_status", "refreshed", "is_ephemeral")
         HANDLE_FIELD_NUMBER: _ClassVar[int]
         FRAME_FIELD_NUMBER: _ClassVar[int]
         OPENED_FIELD_NUMBER: _ClassVar[int]
@@ -64,6 +64,7 @@ class MultiplexResponse(_message.Message):
         PRESENCE_STATUS_FIELD_NUMBER: _ClassVar[int]
         CLOSED_STATUS_FIELD_NUMBER: _ClassVar[int]
         REFRESHED_FIELD_NUMBER: _ClassVar[int]
+        IS_EPHEMERAL_FIELD_NUMBER: _ClassVar[int]
         handle: int
         frame: bytes
         opened: _device_pb2.ConnectDeviceResponse.Ready
@@ -73,7 +74,8 @@ class MultiplexResponse(_message.Message):
         presence_status: bytes
         closed_status: bytes
         refreshed: _device_pb2.ConnectDeviceResponse.Refreshed
-        def __init__(self, handle: _Optional[int] = ..., frame: _Optional[bytes] = ..., opened: _Optional[_Union[_device_pb2.ConnectDeviceResponse.Ready, _Mapping]] = ..., delivered_through_seq: _Optional[int] = ..., responded_id: _Optional[int] = ..., failed: _Optional[_Union[MultiplexResponse.Failure, _Mapping]] = ..., presence_status: _Optional[bytes] = ..., closed_status: _Optional[bytes] = ..., refreshed: _Optional[_Union[_device_pb2.ConnectDeviceResponse.Refreshed, _Mapping]] = ...) -> None: ...
+        is_ephemeral: bool
+        def __init__(self, handle: _Optional[int] = ..., frame: _Optional[bytes] = ..., opened: _Optional[_Union[_device_pb2.ConnectDeviceResponse.Ready, _Mapping]] = ..., delivered_through_seq: _Optional[int] = ..., responded_id: _Optional[int] = ..., failed: _Optional[_Union[MultiplexResponse.Failure, _Mapping]] = ..., presence_status: _Optional[bytes] = ..., closed_status: _Optional[bytes] = ..., refreshed: _Optional[_Union[_device_pb2.ConnectDeviceResponse.Refreshed, _Mapping]] = ..., is_ephemeral: _Optional[bool] = ...) -> None: ...
     class Failure(_message.Message):
         __slots__ = ("id", "status", "is_interrupted")
         ID_FIELD_NUMBER: _ClassVar[int]

@@ -135,6 +135,53 @@ def test_a_write_without_a_key_is_not_repeated(site: Site) -> None:
     site.run(cluster.assert_equal_states())
 
 
+def test_invalid_tokens_do_not_delay_a_failover(site: Site) -> None:
+    ann, stop = site.phone(), threading.Event()
+    expired = site.cluster.user_token("eve", device_id="phone", issued_s=time.time() - 7_200)
+
+    def knock() -> None:
+        while not stop.is_set():
+            with Device(site.gateway.address, expired) as eve:
+                eve.closed()
+
+    with ThreadPoolExecutor(10) as pool:
+        knocking = [pool.submit(knock) for _ in range(10)]
+        try:
+            for number in range(3):
+                site.admin.cluster.transfer_leadership(site.run(site.cluster.followers())[0])
+                ann.call(text(ann.ready().user_id, str(number)))
+        finally:
+            stop.set()
+    assert [each.result() for each in knocking] == [None] * 10
+
+
+def test_a_stopping_gateway_sends_no_call_that_it_reports_as_not_applied(site: Site) -> None:
+    """The first devices fill the slots of admission control, so that the calls of the others are queued."""
+    cluster = site.cluster
+    with secured_front(cluster) as gateway:
+        busy, queued = ([site.phone(gateway=gateway) for _ in range(count)] for count in (6, 8))
+        leader = site.run(cluster.leader())
+        cluster.signal(leader, signal.SIGSTOP)
+        try:
+            for device in busy:
+                for number in range(15):
+                    device.start(text(device.ready().user_id, str(number)))
+                device.frame(ping=1)
+                device.wait(lambda device=device: device.state.pong)
+            for device in queued:
+                device.start(text(device.ready().user_id, "queued"))
+                device.frame(ping=1)
+                device.wait(lambda device=device: device.state.pong)
+            gateway.process.terminate()
+            verdicts = {each.ready().user_id: each.closed().applied for each in queued}
+            gateway.process.wait(PATIENCE_S)
+        finally:
+            cluster.signal(leader, signal.SIGCONT)
+    site.run(cluster.assert_equal_states())
+    for user_id, applied in verdicts.items():
+        assert applied == "unknown" or not site.admin.messages.queue(user_id, "phone").queue.live
+
+
 def test_devices_and_readers_share_one_lease(site: Site) -> None:
     devices = [site.phone() for _ in range(3)]
     site.admin.sessions.register_device("reader", "phone")

@@ -15,6 +15,7 @@ import pytest
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
+from bench.processes import resident_bytes
 from kvraft.v1 import (
     auth_pb2,
     contact_pb2,
@@ -24,6 +25,7 @@ from kvraft.v1 import (
     message_pb2,
     session_pb2,
 )
+from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
 from tests.cluster.cell_chat import Site, running
 from tests.cluster.cells import Cells
 from tests.cluster.devices import TRANSPORTS, Device, text
@@ -288,22 +290,36 @@ def test_a_bad_call_fails_alone(site: Site) -> None:
     assert results["6"]["response"]["principal"] == f"user:{ann}"
 
 
-def test_a_device_that_does_not_read_delays_no_other(site: Site, phone: Connect) -> None:
-    ann, eve = site.new_id(0), site.new_id(0)
+def test_a_device_that_pauses_its_reading_costs_little_and_resumes(site: Site, phone: Connect) -> None:
+    """It asks for 120 MB and is sent 12 MB of ephemeral messages, while it reads nothing."""
+    ann, eve, gateway = site.new_id(0), site.new_id(0), site.gateway.process.pid
     anns = phone(ann)
+    site.admin.sessions.register_device(eve, "phone")
+    for number in range(50):
+        anns.call(text(eve, str(number), payload=bytes(60_000), keep_history=True))
+    site.admin.messages.purge(eve, "phone")
+    page = history_pb2.ListHistoryRequest(user_id=eve, peer_id=ann).SerializeToString()
+    calls = [{"id": number + 1, "method": "ListHistory", "request": page} for number in range(40)]
     with socket.socket() as raw:
-        raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
         raw.connect(("127.0.0.1", site.gateway.port))
-        url = f"ws://{site.gateway.address}/v1/device"
-        with connect(url, sock=raw, max_queue=1, max_size=None, close_timeout=0.1) as page:
-            page.send(json.dumps({"hello": {"token": token_of(site, eve)}}))
-            until(lambda: sessions_of(site, eve), "she is connected")
-            deadline = time.monotonic() + PATIENCE_S
-            while sessions_of(site, eve):
-                assert time.monotonic() < deadline, "her backlog is unbounded"
+        url, protocols = f"ws://{site.gateway.address}/v1/device", ["kvraft.v1.proto"]
+        with connect(
+            url, sock=raw, subprotocols=protocols, max_queue=1, max_size=None, close_timeout=0.1
+        ) as eves:
+            before = resident_bytes(gateway)
+            eves.send(
+                ConnectDeviceRequest(hello={"token": token_of(site, eve)}, calls=calls).SerializeToString()
+            )
+            for _ in range(200):
                 anns.call(text(eve, "noise", ephemeral=True, payload=bytes(60_000)))
-    anns.call(text(ann, "note"))
-    assert received(anns, 1) == ["note"]
+            assert resident_bytes(gateway) - before < 60 << 20
+            results = noise = 0
+            while results < len(calls):
+                frame = ConnectDeviceResponse.FromString(eves.recv(PATIENCE_S))
+                assert not frame.HasField("close")
+                results, noise = results + len(frame.results), noise + len(frame.deliveries)
+            assert noise < 200
 
 
 def test_the_policy_applies(site: Site, phone: Connect, tmp_path: Path) -> None:

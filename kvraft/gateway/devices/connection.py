@@ -16,11 +16,11 @@ from typing import Any, NamedTuple, Protocol
 from starlette.requests import ClientDisconnect
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import DEVICE_CALLS_MAX, FRAME_CALLS_MAX
+from kvraft.api.limits import DEVICE_CALLS_MAX, DEVICE_READS_MAX, FRAME_CALLS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
 from kvraft.gateway.calls import Shared
-from kvraft.gateway.devices.outbox import BEHIND_BYTES, Outbox, Total
+from kvraft.gateway.devices.outbox import Outbox, Total
 from kvraft.gateway.metrics import Meters
 from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
@@ -88,8 +88,10 @@ class Connection(Handle):
         "_meters",
         "_outbox",
         "_reading",
+        "_reads",
         "_refresh",
         "_room",
+        "_running_reads",
         "_shared",
         "_transport",
         "_watched",
@@ -111,6 +113,9 @@ class Connection(Handle):
         self._refresh = ""
         """A token that no node has confirmed yet."""
         self._last_call_id = self._delivered_seq = self._acknowledged_seq = 0
+        self._reads: list[PendingCall] = []
+        """Those that wait for their turn."""
+        self._running_reads = 0
         self._control_s = 0.0
         self._room: asyncio.Future[None] | None = None
         self._error: DeviceError | None = None
@@ -180,7 +185,7 @@ class Connection(Handle):
             elif field.name == "acknowledge_through_seq":
                 self._on_acknowledgement(value)
             elif field.name == "ping":
-                while self._outbox.size_bytes > BEHIND_BYTES:
+                while self._outbox.is_behind:
                     await self._until_progress()
                 self._emit(ConnectDeviceResponse(pong=value))
             elif field.name == "hello":
@@ -204,7 +209,7 @@ class Connection(Handle):
         if call_id <= self._last_call_id:
             raise invalid(f"the call ID {call_id} is not greater than {self._last_call_id}")
         self._last_call_id = call_id
-        while len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.size_bytes > BEHIND_BYTES:
+        while len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.is_behind:
             await self._until_progress()
         try:
             method = method_named(call.method)
@@ -215,12 +220,26 @@ class Connection(Handle):
                 await decode(method.request, request)  # bounds what parsing it will cost the node
         except KvraftError as error:
             self._emit_error(call_id, "", failures.device_error(error))
+            await asyncio.sleep(0)  # no other limit slows such calls down
             return
         if not self.has_ended:
             pending = self.calls[call_id] = PendingCall(self, call_id, method, request, self._fail)
             self._cells.calls[pending] = None
-            if self.cell is not None:
+            if not method.operation.changes_state:
+                pending.is_held = True
+                self._reads.append(pending)
+                self._start_reads()
+            elif self.cell is not None:
                 self.cell.submit(pending)
+
+    def _start_reads(self) -> None:
+        """Sends the reads whose turn it is. Few run at a time, which bounds the backlog."""
+        while self._reads and self._running_reads < DEVICE_READS_MAX and not self._outbox.is_behind:
+            call = self._reads.pop(0)
+            call.is_held = False
+            self._running_reads += 1
+            if self.cell is not None:
+                self.cell.submit(call)
 
     async def _on_refresh(self, token: str) -> None:
         self._caller.allowance.take(METHOD)
@@ -256,6 +275,7 @@ class Connection(Handle):
     def _on_progress(self) -> None:
         if self._outbox.has_failed:
             self.end(RequestError.of(Reason.CONNECTION_LOST))
+        self._start_reads()
         if self._room is not None:
             room, self._room = self._room, None
             if not room.done():
@@ -297,8 +317,8 @@ class Connection(Handle):
             if (call := self.calls.get(event.responded_id)) is not None:
                 self._transport.expect(call.call_id, call.method)
                 self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
-                self._forget(call)
                 self._relay(event.frame)
+                self._forget(call)
         elif kind == "delivered_through_seq":
             self._delivered_seq = event.delivered_through_seq
             self._relay(event.frame)
@@ -309,10 +329,9 @@ class Connection(Handle):
             self._emit(ConnectDeviceResponse(refreshed=event.refreshed))
             self._on_progress()
         elif kind == "presence_status":
-            self._watched = b""
             error = failures.from_node(event.presence_status, "WatchPresence", writes=False)
             self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
-        elif event.frame:
+        elif event.frame and not (kind == "is_ephemeral" and self._outbox.is_behind):
             self._relay(event.frame)
 
     def _on_failed(self, failure: MultiplexResponse.Failure) -> None:
@@ -338,7 +357,11 @@ class Connection(Handle):
         del self.calls[call.call_id], self._cells.calls[call]
         if call.slot is not None and self.cell is not None:
             self.cell.release(call)
-        if self._room is not None:
+        if call in self._reads:
+            self._reads.remove(call)
+        elif not call.method.operation.changes_state:
+            self._running_reads -= 1
+        if self._room is not None or self._reads:
             self._on_progress()
 
     def _emit_error(self, call_id: int, method: str, error: DeviceError) -> None:

@@ -16,6 +16,7 @@ from kvraft.gateway import grpc_frames
 from kvraft.gateway.calls import Shared, token_of
 from kvraft.gateway.devices import json_frames
 from kvraft.gateway.devices.connection import Connection, Devices, Frame
+from kvraft.gateway.devices.outbox import BEHIND_BYTES
 from kvraft.gateway.multiplexing.methods import Method
 from kvraft.proxy.budget import Upload, too_large
 from kvraft.proxy.parsing import decode, invalid, is_cheap_json, off_loop
@@ -28,17 +29,20 @@ PROTOBUF, JSON = "kvraft.v1.proto", "kvraft.v1.json"
 _CLEAN_CODES = (1_000, 1_001, 1_005)
 _ERROR_CODE = 4_000
 """A WebSocket's close code is this plus the error's HTTP status."""
+_SMALL_BYTES = 16 << 10
+_SERVER_QUEUE_MESSAGES = 33
 _NO_ERRORS: Mapping[int, Exception] = {}
 
 
 class _Socket:
     """A WebSocket with protobuf frames. Implements `connection.Transport`."""
 
-    __slots__ = ("_receive", "_send", "_shared", "_token")
+    __slots__ = ("_queued_bytes", "_receive", "_send", "_shared", "_token")
 
     def __init__(self, shared: Shared, scope: Scope, receive: Receive, send: Send) -> None:
         self._shared = shared
         self._receive = receive
+        self._queued_bytes = 0
         self._send = send
         self._token = next((value for name, value in scope["headers"] if name == b"authorization"), b"")
 
@@ -65,7 +69,21 @@ class _Socket:
     def expect(self, call_id: int, method: Method) -> None: ...
 
     def write(self, frame: bytes) -> Awaitable[None]:
-        return self._send({"type": "websocket.send", "bytes": frame})
+        sent = self._send(self._message(frame))
+        return sent if len(frame) <= _SMALL_BYTES else self._after_large(sent, len(frame))
+
+    def _message(self, frame: bytes) -> dict[str, object]:
+        return {"type": "websocket.send", "bytes": frame}
+
+    async def _after_large(self, sent: Awaitable[None], size_bytes: int) -> None:
+        """h2corn queues a number of messages of any size, and does not report when one has left. Filling its
+        queue with empty frames waits for that."""
+        await sent
+        self._queued_bytes += size_bytes
+        if self._queued_bytes > BEHIND_BYTES:
+            self._queued_bytes = 0
+            for _ in range(_SERVER_QUEUE_MESSAGES):
+                await self._send(self._message(b""))
 
     async def close(self, error: DeviceError | None) -> None:
         code = 1_000 if error is None else _ERROR_CODE + problem_of(_error_of(error)).status
@@ -91,8 +109,8 @@ class _JsonSocket(_Socket):
     def expect(self, call_id: int, method: Method) -> None:
         self._responses[call_id] = method.response
 
-    def write(self, frame: bytes) -> Awaitable[None]:
-        return self._send({"type": "websocket.send", "text": json_frames.write_frame(frame, self._responses)})
+    def _message(self, frame: bytes) -> dict[str, object]:
+        return {"type": "websocket.send", "text": json_frames.write_frame(frame, self._responses)}
 
 
 class _Stream:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from kvraft.wire.status import unexpected
+
 FRAME_BYTES = 256 << 10
 """Waiting frames are merged up to this size."""
 BEHIND_BYTES = 512 << 10
-"""A device with a larger backlog may make no calls until it has read it."""
+"""A device with a larger backlog may make no calls until it has read it, and misses ephemeral messages."""
 BACKLOG_BYTES_MAX = 8 << 20
 TOTAL_BYTES_MAX = 256 << 20
 """Of all devices. Beyond it, those that are behind are disconnected."""
@@ -36,6 +38,10 @@ class Outbox:
         self.size_bytes = 0
         self.has_failed = False
         self.writer: asyncio.Task[None] | None = None
+
+    @property
+    def is_behind(self) -> bool:
+        return self.size_bytes > BEHIND_BYTES
 
     def put(self, frame: bytes) -> bool:
         """Adds a frame. Returns False, and adds nothing, if the backlog is too large."""
@@ -69,14 +75,17 @@ class Outbox:
     async def _flush(self) -> None:
         try:
             while self._frames:
-                was_behind, frame = self.size_bytes > BEHIND_BYTES, self._take()
+                frame = self._take()
                 try:
                     await self._write(frame)
                 finally:
+                    was_behind = self.is_behind
                     self._release(len(frame))
                 if was_behind:
                     self._on_progress()
-        except (OSError, RuntimeError):  # the device has gone
+        except Exception as error:  # noqa: BLE001 - a connection must not continue without these frames
+            if not isinstance(error, OSError | RuntimeError):  # otherwise the device has gone
+                unexpected(error, "ConnectDevice")
             self.has_failed = True
             self._on_progress()
         finally:

@@ -41,7 +41,8 @@ RETRY_S = (0.02, 0.5)
 REQUEST_BYTES = 256 << 10
 _PATH = "/kvraft.v1.GatewayService/Multiplex"
 _PERMANENT = (Reason.FEATURE_LEVEL.name, Reason.UNIMPLEMENTED.name)
-_RESUMED = (Reason.NOT_LEADER.name, Reason.SESSION_EXPIRED.name, Reason.RIGHTS_CHANGED.name)
+_RESUMED = (Reason.NOT_LEADER.name, Reason.SESSION_EXPIRED.name)
+"""After these, the handle is opened again in the same cell."""
 
 _Call = grpc.aio.StreamStreamCall[bytes, bytes]
 
@@ -114,8 +115,9 @@ class CellStream:
     def _open_waiting(self) -> None:
         while self._is_serving and self._waiting and len(self._opening) < MULTIPLEX_OPENING_MAX:
             connection, _ = self._waiting.popitem(last=False)
-            self._opening.add(connection)
-            self.command(connection.handle, open=connection.open_command())
+            if not connection.has_ended:
+                self._opening.add(connection)
+                self.command(connection.handle, open=connection.open_command())
 
     def remove(self, connection: Handle, *, is_broken: bool = False, closes: bool = True) -> None:
         """Drops a connection. `closes`: whether its session ends now, instead of with the lease."""
@@ -146,7 +148,7 @@ class CellStream:
     def submit(self, call: PendingCall) -> None:
         """Sends a call once its connection is open and it is admitted."""
         connection = call.connection
-        if call.is_refused:
+        if call.is_held or connection.has_ended:  # its `close` may have said that nothing was applied
             return
         if not connection.is_open:
             if connection in self._waiting:
@@ -159,14 +161,14 @@ class CellStream:
             self.admission.submit(start, reject, kind=kind_of(call.method.name))
 
     def _start(self, call: PendingCall, ticket: object) -> None:
-        if call.slot is ticket and call.connection.is_open:
+        if call.slot is ticket and call.connection.is_open and not call.connection.has_ended:
             self._send(call)
         else:
             self.admission.release(is_completed=False)
 
     def _reject(self, call: PendingCall, ticket: object, retry_after_s: float) -> None:
         if call.slot is ticket:
-            call.is_refused = True
+            call.is_held = True
             self._owner.refuse(call.connection.token, retry_after_s, call.fail)
 
     def _send(self, call: PendingCall) -> None:
@@ -261,13 +263,16 @@ class CellStream:
         finally:
             self.task = None
 
+    def sponsor(self) -> Handle | None:
+        """Returns the connection whose token is used for lookups. Anybody can connect with an invalid one, so
+        it is the newest that a node has accepted, and otherwise the one that has waited longest."""
+        alive = [each for each in self.connections.values() if not each.has_ended]
+        return next((each for each in reversed(alive) if not each.is_new), alive[0] if alive else None)
+
     async def _find_leader(self) -> str:
         """Returns the leader's address. Raises KvraftError."""
         while True:
-            # The newest token is the least likely to have expired.
-            connection = next(
-                (each for each in reversed(self.connections.values()) if not each.has_ended), None
-            )
+            connection = self.sponsor()
             if connection is None:
                 raise Unavailable("no device is left", reason=Reason.CONNECT_FAILED.name)
             try:

@@ -37,8 +37,8 @@ class PendingCall:
         "began_s",
         "call_id",
         "connection",
+        "is_held",
         "is_in_doubt",
-        "is_refused",
         "is_sent",
         "method",
         "on_failure",
@@ -64,8 +64,8 @@ class PendingCall:
         """Whether the node that has the connection's handle open was given it."""
         self.is_in_doubt = False
         """Whether an earlier attempt may have been applied."""
-        self.is_refused = False
-        """Whether admission control has refused it. Later calls may have been sent since."""
+        self.is_held = False
+        """Whether it must not be sent: it is a read that waits for its turn, or its refusal is delayed."""
         self.slot: object = None
         """Its place in the admission control of its cell, while it has one."""
 

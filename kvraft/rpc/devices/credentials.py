@@ -86,5 +86,12 @@ class DeviceCall(Call):
             return RequestError.of(Reason.RIGHTS_CHANGED)
         return RequestError.of(self.lapse.reason, self.lapse.cause)
 
+    def hold(self, _size_bytes: int) -> bool:
+        """The output of the gateway's stream bounds what waits to be sent."""
+        return True
+
+    def release(self, _size_bytes: int) -> None:
+        """Nothing was held."""
+
     def refuse(self, error: RequestError) -> None:
         self.on_end(error)

@@ -45,8 +45,8 @@ _ATTACHMENT = 1
 _ACKNOWLEDGE = operations()[message_pb2.ReceiveCommand.Acknowledge]
 _ANY_ACKNOWLEDGEMENT = message_pb2.ReceiveCommand.Acknowledge()
 _QUEUE_EMPTY = ConnectDeviceResponse(queue_empty=True).SerializeToString()
-_RESUMED = (Reason.NOT_LEADER, Reason.SHARD_MOVED, Reason.SESSION_EXPIRED, Reason.RIGHTS_CHANGED)
-"""After these, the gateway opens the handle again, so the session stays."""
+_RESUMED = (Reason.NOT_LEADER, Reason.SESSION_EXPIRED, Reason.OVERLOADED)
+"""After these and the code UNAVAILABLE, the gateway opens the handle again, so the session stays."""
 
 
 class Carrier(Protocol):
@@ -337,7 +337,7 @@ class Device:
         if error.reason.action == "repeat elsewhere" and (node.is_stopping or not node.knows_all_committed):
             error = RequestError.of(Reason.NOT_LEADER)
         self._ending, self.is_open = error, False
-        self._closes_session = error.reason not in _RESUMED
+        self._closes_session = error.reason not in _RESUMED and error.reason.code != "UNAVAILABLE"
         self.carrier.host.gate.calls.streams.discard(self.call)
         for task in self._tasks.values():
             task.cancel()

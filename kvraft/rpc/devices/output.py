@@ -19,6 +19,7 @@ Event = MultiplexResponse.Event
 _EVENTS = MultiplexResponse.EVENTS_FIELD_NUMBER
 _HANDLE, _FRAME = Event.HANDLE_FIELD_NUMBER, Event.FRAME_FIELD_NUMBER
 _RESPONDED, _DELIVERED = Event.RESPONDED_ID_FIELD_NUMBER, Event.DELIVERED_THROUGH_SEQ_FIELD_NUMBER
+_EPHEMERAL = Event.IS_EPHEMERAL_FIELD_NUMBER
 _RESULTS = ConnectDeviceResponse.RESULTS_FIELD_NUMBER
 _DELIVERIES = ConnectDeviceResponse.DELIVERIES_FIELD_NUMBER
 _ID, _RESPONSE = (
@@ -57,7 +58,7 @@ class Output:
 
     def delivery(self, handle: int, seq: int, delivery: bytes) -> None:
         """Adds an encoded `Delivery`."""
-        self._relayed(handle, _DELIVERIES, delivery, _DELIVERED, seq)
+        self._relayed(handle, _DELIVERIES, delivery, _DELIVERED if seq else _EPHEMERAL, seq or 1)
 
     def _relayed(self, handle: int, frame_field: int, content: bytes, kind_field: int, number: int) -> None:
         writer = self._writer

@@ -122,7 +122,7 @@ func (x *ConnectDeviceRequest) GetPing() uint64 {
 	return 0
 }
 
-// A frame from the gateway. It may set several fields, which apply in the order below.
+// A frame from the gateway. It may set several fields, which apply in the order below, or none.
 type ConnectDeviceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sent once, before any response or delivery.
@@ -254,6 +254,7 @@ type DeviceError struct {
 	// Whether a write was applied: "no" or "unknown".
 	Applied string `protobuf:"bytes,4,opt,name=applied,proto3" json:"applied,omitempty"`
 	// If not 0, the call or connection may succeed when it is retried after this many milliseconds.
+	// If `applied` is "unknown", only an idempotent call is safe to retry.
 	RetryAfterMs uint64 `protobuf:"varint,5,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	// The name of the invalid or forbidden field, if there is one.
 	Field string `protobuf:"bytes,6,opt,name=field,proto3" json:"field,omitempty"`
@@ -455,7 +456,7 @@ func (x *ConnectDeviceRequest_Hello) GetWindowMessages() uint32 {
 }
 
 // A call of any unary RPC except PullMessages and LeasePushEntries, with the connection's
-// credentials. Messages for one recipient or group are accepted in the order of their
+// credentials. Stored messages for one recipient or group are accepted in the order of their
 // SendMessage calls; one that fails does not stop the next.
 type ConnectDeviceRequest_Call struct {
 	state protoimpl.MessageState `protogen:"open.v1"`

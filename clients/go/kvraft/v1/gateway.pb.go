@@ -438,6 +438,7 @@ type MultiplexResponse_Event struct {
 	//	*MultiplexResponse_Event_PresenceStatus
 	//	*MultiplexResponse_Event_ClosedStatus
 	//	*MultiplexResponse_Event_Refreshed
+	//	*MultiplexResponse_Event_IsEphemeral
 	Kind          isMultiplexResponse_Event_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -557,6 +558,15 @@ func (x *MultiplexResponse_Event) GetRefreshed() *ConnectDeviceResponse_Refreshe
 	return nil
 }
 
+func (x *MultiplexResponse_Event) GetIsEphemeral() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*MultiplexResponse_Event_IsEphemeral); ok {
+			return x.IsEphemeral
+		}
+	}
+	return false
+}
+
 type isMultiplexResponse_Event_Kind interface {
 	isMultiplexResponse_Event_Kind()
 }
@@ -588,14 +598,19 @@ type MultiplexResponse_Event_PresenceStatus struct {
 
 type MultiplexResponse_Event_ClosedStatus struct {
 	// The handle is closed, with this serialized google.rpc.Status. Calls that have neither a
-	// response nor a failure were not executed. With NOT_LEADER, SHARD_MOVED, SESSION_EXPIRED or
-	// RIGHTS_CHANGED, the gateway resumes the connection.
+	// response nor a failure were not executed. With NOT_LEADER, SESSION_EXPIRED, OVERLOADED or
+	// the code UNAVAILABLE, the session stays open and the gateway may resume the connection.
 	ClosedStatus []byte `protobuf:"bytes,8,opt,name=closed_status,json=closedStatus,proto3,oneof"`
 }
 
 type MultiplexResponse_Event_Refreshed struct {
 	// The token was replaced.
 	Refreshed *ConnectDeviceResponse_Refreshed `protobuf:"bytes,9,opt,name=refreshed,proto3,oneof"`
+}
+
+type MultiplexResponse_Event_IsEphemeral struct {
+	// The frame has an ephemeral message, which the gateway drops if the device is not reading.
+	IsEphemeral bool `protobuf:"varint,10,opt,name=is_ephemeral,json=isEphemeral,proto3,oneof"`
 }
 
 func (*MultiplexResponse_Event_Opened) isMultiplexResponse_Event_Kind() {}
@@ -611,6 +626,8 @@ func (*MultiplexResponse_Event_PresenceStatus) isMultiplexResponse_Event_Kind() 
 func (*MultiplexResponse_Event_ClosedStatus) isMultiplexResponse_Event_Kind() {}
 
 func (*MultiplexResponse_Event_Refreshed) isMultiplexResponse_Event_Kind() {}
+
+func (*MultiplexResponse_Event_IsEphemeral) isMultiplexResponse_Event_Kind() {}
 
 // A failed call.
 type MultiplexResponse_Failure struct {
@@ -703,9 +720,9 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\fmay_register\x18\x04 \x01(\bR\vmayRegister\x12\x1b\n" +
 	"\tis_reader\x18\x05 \x01(\bR\bisReader\x1a$\n" +
 	"\x05Close\x12\x1b\n" +
-	"\tis_broken\x18\x01 \x01(\bR\bisBroken\"\xe4\x04\n" +
+	"\tis_broken\x18\x01 \x01(\bR\bisBroken\"\x89\x05\n" +
 	"\x11MultiplexResponse\x12:\n" +
-	"\x06events\x18\x01 \x03(\v2\".kvraft.v1.MultiplexResponse.EventR\x06events\x1a\xb8\x03\n" +
+	"\x06events\x18\x01 \x03(\v2\".kvraft.v1.MultiplexResponse.EventR\x06events\x1a\xdd\x03\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x12\x14\n" +
 	"\x05frame\x18\x02 \x01(\fR\x05frame\x12@\n" +
@@ -715,7 +732,9 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\x06failed\x18\x06 \x01(\v2$.kvraft.v1.MultiplexResponse.FailureH\x00R\x06failed\x12)\n" +
 	"\x0fpresence_status\x18\a \x01(\fH\x00R\x0epresenceStatus\x12%\n" +
 	"\rclosed_status\x18\b \x01(\fH\x00R\fclosedStatus\x12J\n" +
-	"\trefreshed\x18\t \x01(\v2*.kvraft.v1.ConnectDeviceResponse.RefreshedH\x00R\trefreshedB\x06\n" +
+	"\trefreshed\x18\t \x01(\v2*.kvraft.v1.ConnectDeviceResponse.RefreshedH\x00R\trefreshed\x12#\n" +
+	"\fis_ephemeral\x18\n" +
+	" \x01(\bH\x00R\visEphemeralB\x06\n" +
 	"\x04kind\x1aX\n" +
 	"\aFailure\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
@@ -795,6 +814,7 @@ func file_kvraft_v1_gateway_proto_init() {
 		(*MultiplexResponse_Event_PresenceStatus)(nil),
 		(*MultiplexResponse_Event_ClosedStatus)(nil),
 		(*MultiplexResponse_Event_Refreshed)(nil),
+		(*MultiplexResponse_Event_IsEphemeral)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
