@@ -11,12 +11,9 @@ from starlette.datastructures import Headers
 from starlette.types import Scope
 
 from kvraft.api.errors import RequestError
-from kvraft.proxy.cells import claimed_user
 from kvraft.proxy.problems import Problem
 from kvraft.v1 import auth_pb2
 from kvraft.wire.pace import Pace
-
-__all__ = ["WHO_AM_I", "claimed_user", "is_trusted_origin", "origin_refusal", "subject_of"]
 
 WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
 

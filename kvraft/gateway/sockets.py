@@ -26,7 +26,7 @@ from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway import presence
 from kvraft.gateway.calls import Shared, token_of
-from kvraft.gateway.identity import WHO_AM_I, claimed_user, subject_of
+from kvraft.gateway.identity import WHO_AM_I, subject_of
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.relay import Call, reached
 from kvraft.gateway.slots import Slot, Slots
@@ -88,7 +88,7 @@ class _Receiver:
         """Relays both directions. Always ends by raising the reason."""
         token, first = await _credentials(self._socket)
         self._caller = await self._backend.caller(token, _RECEIVE.name)
-        with self._caller.waiting(claimed_user(token)) as self._way, Slot(slots) as slot:
+        with self._caller.waiting() as self._way, Slot(slots) as slot:
             await slot.acquire(token, PATH, Kind.SET_UP)
             self._endpoint = await reached(self._way.leader, self._way.failover.pacing)
             try:

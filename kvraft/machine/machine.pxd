@@ -1,6 +1,7 @@
 cimport cython
 
 from kvraft.machine cimport keyed_answers, kv, plain
+from kvraft.machine.cells cimport foreign, routing
 from kvraft.machine.results cimport Answer, returned_bytes
 from kvraft.machine.send_result cimport SendResult
 from kvraft.machine.space cimport KvSpace

@@ -11,52 +11,47 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
-from kvraft.machine import features, shards, work
+from kvraft.machine import features, work
 from kvraft.machine.cells import residue, routing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import effects, previews
+from kvraft.machine.users.core import effects, outbox, previews
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
-KIND = b"\x06"
 _DEVICES_OF_USER = 2
 _POSITION = struct.Struct(">4Q")
 
 
-class Position(NamedTuple):
+@dataclass
+class Position:
     """How far a channel has come. Without received entries, only `applied` is stored."""
 
-    applied: int = 0
-    received: int = 0
-    early_revision: int = 0
-    early_seq: int = 0
+    applied: int
+    received: int
+    early_revision: int
+    early_seq: int
     """The last entry that took effect early. After a restore, its sequence number may be used again, but
     only with a higher revision."""
 
 
-def _key(source: int, destination: int) -> bytes:
-    prefix = (
-        shards.HOME_INBOX
-        if destination == shards.HOME
-        else shards.OWNERS + shards.first_slot(destination) + KIND
-    )
-    return prefix + source.to_bytes(2)
-
-
 def position(state: StateReader, source: int, destination: int) -> Position:
     """Returns the position of a channel."""
-    found = Position(*_POSITION.unpack((state.get(_key(source, destination)) or b"").ljust(32, b"\0")))
-    return found._replace(received=max(found.applied, found.received))
+    row = state.get(outbox.inbox_key(source, destination)) or b""
+    applied, received, early_revision, early_seq = _POSITION.unpack(row.ljust(_POSITION.size, b"\0"))
+    return Position(applied, max(applied, received), early_revision, early_seq)
 
 
-def _store(space: UserSpace, source: int, destination: int, new: Position) -> None:
-    row, key = _POSITION.pack(*new), _key(source, destination)
-    space.put(key, row if max(new.received, new.early_seq) > new.applied else row[:8], space.get(key))
+def _store(space: UserSpace, source: int, destination: int, at: Position) -> None:
+    row = _POSITION.pack(at.applied, at.received, at.early_revision, at.early_seq)
+    if max(at.received, at.early_seq) <= at.applied:
+        row = row[: outbox.APPLIED_BYTES]
+    key = outbox.inbox_key(source, destination)
+    space.put(key, row, space.get(key))
 
 
 def deliver(space: UserSpace, entry: OutboxEntry, *, is_paused: bool) -> Iterator[int] | Failed:
@@ -72,9 +67,19 @@ def deliver(space: UserSpace, entry: OutboxEntry, *, is_paused: bool) -> Iterato
 def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bool) -> Iterator[int]:
     effect, queues = entry.effect, len(entry.effect.owner_ids) * _DEVICES_OF_USER
     yield work.ENDLESS if effect.HasField("erased") else work.ahead_for_queues(queues)
+    for arrival_revision, each in _advance(space, entry, at, is_applied):
+        yield from effects.receive(space, each, arrival_revision)
+
+
+def _advance(
+    space: UserSpace, entry: OutboxEntry, at: Position, is_applied: bool
+) -> Iterable[tuple[int, Effect]]:
+    """Stores the channel's new position. Returns the due effects, with their revisions of arrival."""
+    effect = entry.effect
     space.advance_to(effect.revision + 1)
     residue.note_if_overtaken(space, effect.clock_ms)
-    new = at._replace(applied=entry.seq if is_applied else at.applied, received=max(at.received, entry.seq))
+    applied = entry.seq if is_applied else at.applied
+    new = Position(applied, max(at.received, entry.seq), at.early_revision, at.early_seq)
     due: Iterable[tuple[int, Effect]] = [(space.revision, effect)] if is_applied else []
     if previews.is_visible(effect):
         if not is_applied:
@@ -85,18 +90,21 @@ def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bo
         is_done = (effect.revision, entry.seq) <= (at.early_revision, at.early_seq)
         due = [] if is_done else [(space.revision, effect)]
         if not is_done and not is_applied:
-            new = new._replace(early_revision=effect.revision, early_seq=entry.seq)
+            new.early_revision, new.early_seq = effect.revision, entry.seq
     _store(space, entry.source, entry.destination, new)
     space.touched.received[entry.source, entry.destination] = new.received
-    for arrival_revision, each in due:
-        yield from effects.receive(space, each, arrival_revision)
+    return due
 
 
 def after_restore(space: UserSpace) -> None:
     """Forgets the received entries, which the backup of their source may lack."""
     for shard in range(SHARDS):
         previews.remove_all(space, shard)
-        for row_key, row in list(space.state.scan(_key(0, shard), _key(SHARDS, shard))):
+        for row_key, row in list(
+            space.state.scan(outbox.inbox_key(0, shard), outbox.inbox_key(SHARDS, shard))
+        ):
             if len(row) == _POSITION.size:
                 source = int.from_bytes(row_key[-2:])
-                _store(space, source, shard, position(space.state, source, shard)._replace(received=0))
+                at = position(space.state, source, shard)
+                at.received = 0
+                _store(space, source, shard, at)

@@ -14,6 +14,7 @@ from itertools import islice
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.accounts import sessions as session_rows
+from kvraft.machine.users.core.keys import BY_GATEWAY
 from kvraft.node.serving import Serving
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.device import Device
@@ -92,7 +93,9 @@ class Gateway:
         """Returns the epochs of the lease's sessions that have no device here."""
         node, found, after = self._node, dict[tuple[str, str], int](), None
         connected = {(each.user_id, each.device_id) for each in self.devices.values()}
-        while page := list(islice(session_rows.of_lease(node.state, self.lease_id, after), SESSIONS_AT_ONCE)):
+        while page := list(
+            islice(session_rows.indexed(node.state, BY_GATEWAY, self.lease_id, after), SESSIONS_AT_ONCE)
+        ):
             for device in page:
                 if device not in connected and (session := session_rows.find(node.state, *device)):
                     found[device] = session.epoch

@@ -23,7 +23,8 @@ async def _serve(device: Device, request: session_pb2.WatchPresenceRequest) -> N
     host = device.carrier.host
     try:
         gate.admit_part(request)
-        await cast(Any, host.servicers["SessionService"]).WatchPresence(request, _Frames(device))
+        presence = cast(Any, host.servicers["SessionService"]).presence
+        await presence.serve(request, _Frames(device), is_quiet=True)
     except Exception as error:  # noqa: BLE001 - ends this subscription only
         failure = device.error_of(error)
         if device.call.is_lapsed():

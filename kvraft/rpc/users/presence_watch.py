@@ -2,17 +2,24 @@
 
 A response is sent only if the viewer's result differs from the last one sent, or after a fixed idle interval.
 The events of a hidden user therefore affect neither the content nor the schedule of responses.
+
+A watch for another cell or for a connected device has no idle responses, because its connection has a
+keepalive. There can be several for each device, and an idle one costs no CPU time.
 """
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing, suppress
+import contextvars
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, nullcontext, suppress
+from math import inf
 
 from kvraft.api import errors
 from kvraft.machine.users.accounts.presence import Presence, presence
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Proxy
+from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.sending import send
@@ -47,9 +54,15 @@ class PresenceWatch:
         self._headers = headers
         self._proxy = proxy
         self._reader_timeout_s = reader_timeout_s
+        self._quiet: set[asyncio.Event] = set()
+        self._timer: asyncio.TimerHandle | None = None
 
-    async def serve(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
-        """Serves a subscription until the client leaves. Raises RequestError, also when the node stops."""
+    async def serve(
+        self, request: session_pb2.WatchPresenceRequest, context: Context, *, is_quiet: bool = False
+    ) -> None:
+        """Serves a subscription until the client leaves. `is_quiet` omits the idle responses. Raises
+        RequestError, also when the node stops."""
+        is_quiet = is_quiet or is_tunneled()
         node, user_ids = self._node, watched_users(request)
         clock, ready = asyncio.get_running_loop().time, asyncio.Event()
         sent: dict[str, _Entry] = {}
@@ -58,6 +71,7 @@ class PresenceWatch:
         with (
             node.watches.presence.subscribe(request.viewer_id, user_ids, ready.set) as subscription,
             closing(RemotePresence(node, self._proxy, request.viewer_id, subscription.mark)) as remote,
+            self._waking_without_leader(ready) if is_quiet else nullcontext(),
         ):
             while True:
                 if node.watches.is_shut:
@@ -72,12 +86,30 @@ class PresenceWatch:
                 response = self._changes(request.viewer_id, changed, sent, remote)
                 if response.presences or clock() >= due_s:
                     await send(context, response, self._reader_timeout_s)
-                    due_s = clock() + IDLE_INTERVAL_S
+                    due_s = inf if is_quiet else clock() + IDLE_INTERVAL_S
                 with suppress(TimeoutError):
-                    async with asyncio.timeout_at(due_s):
+                    async with asyncio.timeout_at(None if is_quiet else due_s):
                         await ready.wait()
                 if node.leader_id is None:
                     await node.fresh()  # an isolated node fails here instead of serving old state forever
+
+    @contextmanager
+    def _waking_without_leader(self, ready: asyncio.Event) -> Iterator[None]:
+        """One timer lets all quiet watches notice that the node is isolated."""
+        self._quiet.add(ready)
+        if self._timer is None:
+            self._check_leader()
+        try:
+            yield
+        finally:
+            self._quiet.remove(ready)
+
+    def _check_leader(self) -> None:
+        for ready in self._quiet if self._node.leader_id is None else ():
+            ready.set()
+        loop, self._timer = asyncio.get_running_loop(), None
+        if self._quiet:
+            self._timer = loop.call_later(IDLE_INTERVAL_S, self._check_leader, context=contextvars.Context())
 
     def _changes(
         self,

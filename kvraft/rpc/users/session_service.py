@@ -39,7 +39,7 @@ class SessionServicer(UserService):
         super().__init__(node, headers)
         self._router = router
         self._watch = SessionWatch(node, headers, reader_timeout_s=reader_timeout_s)
-        self._presence = PresenceWatch(node, headers, router.proxy, reader_timeout_s=reader_timeout_s)
+        self.presence = PresenceWatch(node, headers, router.proxy, reader_timeout_s=reader_timeout_s)
 
     async def ListDevices(
         self, request: session_pb2.ListDevicesRequest, _context: Context
@@ -117,7 +117,7 @@ class SessionServicer(UserService):
         return session_pb2.GetPresenceResponse(header=self._header(), presences=entries)
 
     async def WatchPresence(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
-        await self._presence.serve(request, context)
+        await self.presence.serve(request, context)
 
     async def WatchSessions(self, request: session_pb2.WatchSessionsRequest, context: Context) -> None:
         await self._watch.serve(request, context)

@@ -162,7 +162,7 @@ MUTANTS = (
     _mutant("revision not raised at adoption", _edit(moves._adopt, "row.seal.revision + 1", "0")),
     _mutant(
         "revision not raised at delivery",
-        _edit(inbox._steps, "space.advance_to(effect.revision + 1)", "pass"),
+        _edit(inbox._advance, "space.advance_to(effect.revision + 1)", "pass"),
     ),
     _mutant(
         "a shard's clock goes back", _edit(moves.apply, "space.clock_ms) > 0", "space.clock_ms) > 10**9")

@@ -9,7 +9,7 @@ from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.shards import SLOTS_PER_SHARD
 from kvraft.internal.v1.cell_pb2 import ShardCommand
 from kvraft.machine import shards
-from kvraft.machine.cells import directory, inbox, moves
+from kvraft.machine.cells import directory, moves
 from kvraft.machine.users.core import keys, outbox
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1.cell_pb2 import ShardMap
@@ -83,7 +83,7 @@ class Ownership:
         elif self._steps:
             if self._steps[0].step != ShardCommand.STEP_LOCALIZE:
                 raise Violation(f"3: step {self._steps[0].step} changed row {key!r} of served shard {shard}")
-        elif key[0] == 4 and len(key) == 6 and key[3:4] == inbox.KIND:
+        elif key[0] == 4 and len(key) == 6 and key[3:4] == outbox.INBOX_KIND:
             self._inbox_advanced((int.from_bytes(key[-2:]), shard), row)
         elif key[0] == 4 and len(key) == 6 and key[3:4] == outbox.KIND:
             self._channel_changed((shard, int.from_bytes(key[-2:])))
@@ -113,7 +113,8 @@ class Ownership:
         self._world.events["outbox entry"] += 1
 
     def _channel_changed(self, channel: tuple[int, int]) -> None:
-        last, confirmed, _ = outbox.find(self._cell.state, *channel)
+        found = outbox.find(self._cell.state, *channel)
+        last, confirmed = found.last, found.confirmed
         if not confirmed <= self._applied[channel] <= self._posted[channel] <= last:
             raise Violation(
                 f"6: channel {channel} holds {confirmed + 1} to {last}; "

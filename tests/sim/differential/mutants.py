@@ -28,7 +28,7 @@ MUTANTS = (
     ),
     _mutant(
         "an early effect is applied again",
-        _edit(inbox._steps, "is_done = (", "is_done = False and ("),
+        _edit(inbox._advance, "is_done = (", "is_done = False and ("),
     ),
     _mutant(
         "incarnations are not compared", _edit(incarnations.is_addressed, "if not incarnation:", "if True:")

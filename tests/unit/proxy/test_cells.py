@@ -12,9 +12,9 @@ import jwt
 import pytest
 
 from kvraft.api.shards import shard_of
-from kvraft.gateway.identity import claimed_user
 from kvraft.proxy import cells
 from kvraft.proxy.backend import Backend
+from kvraft.proxy.cells import claimed_user
 from kvraft.v1 import cell_pb2, cell_pb2_grpc, message_pb2, message_pb2_grpc
 from tests.cluster.harness import eventually
 

@@ -1,6 +1,7 @@
 cimport cython
 
 from kvraft.machine.plain cimport Outgoing
+from kvraft.machine.users.core cimport incarnations, outbox
 from kvraft.machine.users.core.space cimport UserSpace
 
 cdef dict _KINDS
@@ -22,3 +23,4 @@ cdef class Route:
 
 @cython.locals(route=Route)
 cpdef send(UserSpace space, source_id, owners, Effect effect)
+cdef _post(UserSpace space, source, dict remote, Effect effect)

@@ -15,8 +15,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from dataclasses import dataclass
 from itertools import islice
-from typing import NamedTuple
 
 from kvraft.api.limits import OUTBOX_BYTES_MAX, OUTBOX_ENTRIES_MAX
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
@@ -25,7 +25,10 @@ from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
-KIND = b"\x05"
+KIND, INBOX_KIND = b"\x05", b"\x06"
+APPLIED_BYTES = 8
+"""The size of an inbox row whose channel has no received entries."""
+_PREFIXES = [shards.OWNERS + shards.first_slot(shard) for shard in range(shards.HOME)]
 ENTRIES_MAX, BYTES_MAX = OUTBOX_ENTRIES_MAX, OUTBOX_BYTES_MAX
 _BODIES = 0xFFFF
 _CHANNEL_KEY_BYTES = 6
@@ -33,16 +36,33 @@ _CHANNEL = struct.Struct(">QQQ")
 _CONFIRMED_AT_ONCE_MAX = 2_000
 
 
-class Channel(NamedTuple):
+@dataclass
+class Channel:
     """The entries after `confirmed` through `last` are stored."""
 
-    last: int = 0
-    confirmed: int = 0
-    size_bytes: int = 0
+    last: int
+    confirmed: int
+    size_bytes: int
+
+
+def _channel(row: bytes | None) -> Channel:
+    last, confirmed, size_bytes = (0, 0, 0) if row is None else _CHANNEL.unpack(row)
+    return Channel(last, confirmed, size_bytes)
 
 
 def _key(source: int, destination: int) -> bytes:
-    return shards.OWNERS + shards.first_slot(source) + KIND + destination.to_bytes(2)
+    return _PREFIXES[source] + KIND + destination.to_bytes(2)
+
+
+def inbox_key(source: int, destination: int) -> bytes:
+    """Returns the key of a channel's other end (`cells.inbox`)."""
+    prefix = shards.HOME_INBOX if destination == shards.HOME else _PREFIXES[destination] + INBOX_KIND
+    return prefix + source.to_bytes(2)
+
+
+def has_received(state: StateReader, source: int, destination: int) -> bool:
+    """Returns whether a destination in this cell may have received entries that it has not applied."""
+    return len(state.get(inbox_key(source, destination)) or b"") > APPLIED_BYTES
 
 
 def _index_key(source: int, destination: int) -> bytes:
@@ -53,14 +73,13 @@ def index_key_of(row_key: bytes, row: bytes) -> bytes | None:
     """Returns the index row that a row of this kind needs, if any."""
     if len(row_key) != _CHANNEL_KEY_BYTES:
         return None
-    channel, source = Channel(*_CHANNEL.unpack(row)), shards.of_row(row_key) or 0
+    channel, source = _channel(row), shards.of_row(row_key) or 0
     return _index_key(source, int.from_bytes(row_key[-2:])) if channel.last > channel.confirmed else None
 
 
 def find(state: StateReader, source: int, destination: int) -> Channel:
     """Returns the state of a channel."""
-    row = state.get(_key(source, destination))
-    return Channel() if row is None else Channel(*_CHANNEL.unpack(row))
+    return _channel(state.get(_key(source, destination)))
 
 
 def is_empty(state: StateReader, source: int, destination: int) -> bool:
@@ -78,8 +97,8 @@ def is_direct(space: UserSpace, source: int, destination: int) -> bool:
 
 def is_full(state: StateReader, source: int, destination: int) -> bool:
     """Returns whether a channel is at its limit."""
-    last, confirmed, size_bytes = find(state, source, destination)
-    return last - confirmed >= ENTRIES_MAX or size_bytes >= BYTES_MAX
+    channel = find(state, source, destination)
+    return channel.last - channel.confirmed >= ENTRIES_MAX or channel.size_bytes >= BYTES_MAX
 
 
 def share_message(space: UserSpace, source: int, effect: Effect, channels: int) -> None:
@@ -93,13 +112,14 @@ def post(space: UserSpace, source: int, destination: int, effect: Effect) -> Non
     """Appends an effect to a channel."""
     space.touched.posted[destination] = None
     row, key = effect.SerializeToString(deterministic=True), _key(source, destination)
-    last, confirmed, size_bytes = find(space.state, source, destination)
-    space.put(key + (last + 1).to_bytes(8), row, None)
-    size_bytes += len(row) + (
-        len(space.get(_body_key(source, effect.body_id)) or b"") if effect.body_id else 0
-    )
-    space.put(key, _CHANNEL.pack(last + 1, confirmed, size_bytes), space.get(key))
-    if last == confirmed:
+    previous = space.get(key)
+    channel = _channel(previous)
+    space.put(key + (channel.last + 1).to_bytes(8), row, None)
+    size_bytes = channel.size_bytes + len(row)
+    if effect.body_id:
+        size_bytes += len(space.get(_body_key(source, effect.body_id)) or b"")
+    space.put(key, _CHANNEL.pack(channel.last + 1, channel.confirmed, size_bytes), previous)
+    if channel.last == channel.confirmed:
         space.put(_index_key(source, destination), b"", None)
 
 
@@ -132,7 +152,9 @@ def _release_body(space: UserSpace, key: bytes) -> int:
 def confirm(space: UserSpace, source: int, destination: int, through: int) -> int:
     """Deletes entries that the destination has applied. Returns when the first was posted, or 0."""
     key = _key(source, destination)
-    last, confirmed, size_bytes = find(space.state, source, destination)
+    previous = space.get(key)
+    channel = _channel(previous)
+    last, confirmed, size_bytes = channel.last, channel.confirmed, channel.size_bytes
     through = min(through, last, confirmed + _CONFIRMED_AT_ONCE_MAX)
     if through <= confirmed:
         return 0
@@ -146,7 +168,7 @@ def confirm(space: UserSpace, source: int, destination: int, through: int) -> in
         posted_ms = posted_ms or effect.clock_ms
         if effect.body_id:
             size_bytes -= _release_body(space, _body_key(source, effect.body_id))
-    space.put(key, _CHANNEL.pack(last, through, size_bytes), space.get(key))
+    space.put(key, _CHANNEL.pack(last, through, size_bytes), previous)
     if through == last:
         space.delete(_index_key(source, destination), b"")
     return posted_ms
@@ -170,8 +192,8 @@ def entries(
 ) -> Iterator[OutboxEntry]:
     """Yields the first entries of a channel after a sequence number, with their messages. If `state` reads
     another cell, those that are confirmed in the meantime are left out."""
-    last, confirmed, _ = find(state, source, destination)
-    for seq in islice(range(max(after, confirmed) + 1, last + 1), count):
+    channel = find(state, source, destination)
+    for seq in range(max(after, channel.confirmed) + 1, channel.last + 1)[:count]:
         entry = OutboxEntry(source=source, destination=destination, seq=seq)
         entry.effect.ParseFromString(state.get(_key(source, destination) + seq.to_bytes(8)) or b"")
         if entry.effect.body_id:

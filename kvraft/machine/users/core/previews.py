@@ -22,7 +22,7 @@ from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
 from kvraft.machine import features, shards, work
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.space import KvSpace
-from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core import effects, keys, outbox
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.storage.interfaces import StateReader
 
@@ -95,7 +95,7 @@ def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
 
 def of_channel(space: UserSpace, user_id: str, source_id: str) -> Iterator[tuple[int, Effect]]:
     """Like `of_user`, for a command: yields those from the shard of one owner, and counts the work."""
-    if space.shards is not None:
+    if space.shards is not None and outbox.has_received(space.state, shard_of(source_id), shard_of(user_id)):
         prefix = _prefix(user_id) + shard_of(source_id).to_bytes(2)
         for _, row in space.state.scan(prefix, prefix_end(prefix)):
             space.looked_at += _DECODING_WORK + work.of_row(row)

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import Any
 
 import grpc.aio
 import pytest
 
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
 from kvraft.machine import features
 from kvraft.node.sharing import Share
 from kvraft.node.watches import presence as subscriptions
+from kvraft.rpc.calls import CALL, Call, Calls
+from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users import presence_watch
 from kvraft.v1 import session_pb2
 from tests.unit.rpc.conftest import Service
@@ -175,5 +180,31 @@ def test_the_number_of_users_is_checked(service: Service, count: int) -> None:
     async def story(it: Viewer, _: int) -> None:
         with pytest.raises(grpc.aio.AioRpcError, match="user_ids"):
             await it.subscribe(*map(str, range(count)))
+
+    run(service, story)
+
+
+def test_a_quiet_watch_sends_only_changes_and_ends_when_the_node_is_isolated(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(presence_watch, "IDLE_INTERVAL_S", 0.001)
+    node, responses = service.node, list[bytes]()
+
+    async def write(encoded: bytes) -> None:
+        responses.append(encoded)
+
+    async def story(viewer: Viewer, _lease_id: int) -> None:
+        watch = presence_watch.PresenceWatch(node, ResponseHeaders(node, 1), None, reader_timeout_s=10)
+        request = session_pb2.WatchPresenceRequest(viewer_id="viewer", user_ids=["ann"])
+        CALL.set(Call(Calls(), "test"))
+        quiet = asyncio.create_task(watch.serve(request, SimpleNamespace(write=write), is_quiet=True))
+        await viewer.subscribe("ann")
+        for _ in range(20):
+            assert states(await viewer.read()) == {}
+        assert len(responses) == 1
+
+        node.leader_id, node.failure = None, errors.no_leader(1)
+        with pytest.raises(RequestError, match="leader"):
+            await asyncio.wait_for(quiet, 10)
 
     run(service, story)

@@ -1,0 +1,14 @@
+cimport cython
+
+from kvraft.machine.users.core.space cimport UserSpace
+
+@cython.final
+cdef class WithForeignRows:
+    cdef dict _rows
+    cdef object _state
+    cdef bytes _table
+
+    cdef bint _is_own(self, bytes key) except -1
+    cpdef get(self, bytes key)
+
+cpdef attach(UserSpace space, bytes table, command)
