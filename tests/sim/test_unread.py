@@ -10,6 +10,7 @@ import pytest
 from kvraft.api.limits import DAY_MS
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.machine import Machine
 from kvraft.machine.users.history import retention
 from kvraft.rpc.users import history_service
 from kvraft.v1 import group_pb2, history_pb2, message_pb2
@@ -207,3 +208,28 @@ async def test_a_page_of_conversations_ends_after_a_bounded_number_of_rows(chat:
             pages.append(len(response.conversations))
             request.page_token = response.next_page_token
     assert (sum(pages), max(pages) < 10) == (20, True)
+
+
+@chatting
+async def test_a_chat_across_cells_is_applied_without_scans(chat: Chat) -> None:
+    scans: list[bytes] = []
+    kind, apply = type(chat.site.node(0).state), Machine._apply_command
+    scan = kind.scan
+
+    def watched(*arguments):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(
+                kind,
+                "scan",
+                lambda state, *rest, **options: scans.append(rest[0]) or scan(state, *rest, **options),
+            )
+            return (yield from apply(*arguments))
+
+    for name in ("first", "second"):
+        scans.clear()  # the first message creates the rows
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Machine, "_apply_command", watched)
+            await chat.send(BOB, CY, name)
+            await mark_read(chat, CY, peer_id=BOB)
+            await chat.drain()
+        assert bool(scans) == (name == "first")
