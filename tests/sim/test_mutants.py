@@ -18,7 +18,7 @@ QUICK = {
     "group given to a leader twice": "ledger",
     "history trimmed but not told": "watches",
     "an election extends leases": "owners of leases",
-    "lease expired by a deposed leader": "leases and the log",
+    "lease expired by a deposed leader": "owners of leases",
     "of many keys of a lease some are left": "leases and the log",
 }
 
