@@ -21,6 +21,7 @@ from websockets.exceptions import WebSocketException
 from kvraft.api.operations import carried
 from kvraft.gateway.routes import routes
 from kvraft.gateway.unary import unary_methods
+from kvraft.proxy.cells import claimed_user
 from kvraft.v1 import pipeline_pb2, pipeline_pb2_grpc, user_data_pb2
 from kvraft.v1.device_pb2 import DeviceError
 from tests.cluster.devices import TRANSPORTS, Device
@@ -74,7 +75,7 @@ class Connection:
     """One caller on one route. A Pipeline stream stays open between calls, until it fails."""
 
     def __init__(self, route: str, gateway: Front, token: str, user: str = "") -> None:
-        self._user, self._device = user, None
+        self._user, self._device = user or claimed_user(token) or "service", None
         self._send = {
             "unary": self._unary,
             "Pipeline": self._pipeline,

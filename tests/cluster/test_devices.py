@@ -278,6 +278,7 @@ def test_a_bad_call_fails_alone(site: Site) -> None:
         {"id": 4, "method": "ListContacts", "request": {"userId": "somebody-else"}},
         {"id": 5, "method": "Put", "request": {"key": "aw=="}},
         {"id": 6, "method": "WhoAmI"},
+        {"id": 7, "method": "PullMessages", "request": {"userId": ann, "wait": "60s"}},
     ]
     with connect(f"ws://{site.gateway.address}/v1/device", proxy=None) as page:
         page.send(json.dumps({"hello": {"token": token_of(site, ann)}, "calls": calls}))
@@ -287,6 +288,7 @@ def test_a_bad_call_fails_alone(site: Site) -> None:
     assert [each["ready"]["userId"] for each in frames if "ready" in each] == [ann]
     reasons = [results[str(number)]["error"]["reason"] for number in range(1, 6)]
     assert reasons == [*["INVALID_ARGUMENT"] * 3, "FORBIDDEN", "FORBIDDEN"]
+    assert results["7"]["error"]["reason"] == "INVALID_ARGUMENT"
     assert results["6"]["response"]["principal"] == f"user:{ann}"
 
 

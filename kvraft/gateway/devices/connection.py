@@ -26,6 +26,7 @@ from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
 from kvraft.gateway.multiplexing.methods import Method, method_named
 from kvraft.proxy.backend import Caller
+from kvraft.proxy.callers import is_long_poll
 from kvraft.proxy.cells import claimed_user
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decode, invalid
 from kvraft.proxy.problems import stopping
@@ -216,8 +217,10 @@ class Connection(Handle):
             self._caller.allowance.take(method.name)
             if call_id in errors:
                 raise errors[call_id]
-            if len(request) > TRIVIAL_BYTES_MAX:
-                await decode(method.request, request)  # bounds what parsing it will cost the node
+            # Decoding a large request bounds what it will cost the node.
+            is_decoded = len(request) > TRIVIAL_BYTES_MAX or method.can_wait
+            if is_decoded and is_long_poll(await decode(method.request, request)):
+                raise invalid("`wait` is not supported on a device's connection")
         except KvraftError as error:
             self._emit_error(call_id, "", failures.device_error(error))
             await asyncio.sleep(0)  # no other limit slows such calls down

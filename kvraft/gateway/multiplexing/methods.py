@@ -1,4 +1,4 @@
-"""The RPCs that a device can call: all unary ones, except the long polls."""
+"""The RPCs that a device can call: all unary ones."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from google.protobuf.message import Message
 from kvraft.api.operations import Operation, contract, operations
 from kvraft.proxy.parsing import invalid
 
-_LONG_POLLS = ("PullMessages", "LeasePushEntries")
-
 
 class Method(NamedTuple):
     """A unary RPC."""
@@ -22,6 +20,8 @@ class Method(NamedTuple):
     operation: Operation
     request: type[Message]
     response: type[Message]
+    can_wait: bool
+    """Whether its request can ask for a long poll."""
 
 
 @cache
@@ -29,11 +29,12 @@ def _methods() -> Mapping[str, Method]:
     found = {}
     for service in (service for file in contract() for service in file.services_by_name.values()):
         for method in service.methods:
-            if not (method.client_streaming or method.server_streaming or method.name in _LONG_POLLS):
+            if not (method.client_streaming or method.server_streaming):
                 request, response = map(
                     message_factory.GetMessageClass, (method.input_type, method.output_type)
                 )
-                found[method.name] = Method(method.name, operations()[request], request, response)
+                can_wait = "wait" in method.input_type.fields_by_name
+                found[method.name] = Method(method.name, operations()[request], request, response, can_wait)
     return found
 
 

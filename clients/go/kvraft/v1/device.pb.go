@@ -455,8 +455,8 @@ func (x *ConnectDeviceRequest_Hello) GetWindowMessages() uint32 {
 	return 0
 }
 
-// A call of any unary RPC except PullMessages and LeasePushEntries, with the connection's
-// credentials. Stored messages for one recipient or group are accepted in the order of their
+// A call of any unary RPC, with the connection's credentials. A long poll (`wait`) is not
+// allowed. Stored messages for one recipient or group are accepted in the order of their
 // SendMessage calls; one that fails does not stop the next.
 type ConnectDeviceRequest_Call struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
