@@ -58,7 +58,7 @@ CHANGE_TIMEOUT_S = 10.0
 """How long the leader may take to change the members."""
 
 
-@lru_cache(maxsize=1_000)
+@lru_cache(maxsize=8_192)
 def _signature(caller: Caller) -> bytes:
     """Returns what makes a command that of a principal, put behind it."""
     command = command_pb2.Command(

@@ -217,7 +217,7 @@ class BatchedWrites:
         return writes[:kept]
 
     def _respond(self, writes: list[_Write], answers: Sequence[Answer]) -> None:
-        header, writer = self._headers.at(0).SerializeToString(), Writer()
+        header, writer = self._headers.encoded(), Writer()
         for position, write in enumerate(writes):
             self._release(write)
             try:

@@ -13,7 +13,7 @@ AS_THE_CLUSTER_KNOWS = AddressBook(Configuration(), {})
 class ResponseHeaders:
     """Makes the headers of one node, and tells whom to ask where the answer is that another one leads."""
 
-    __slots__ = ("_address_book", "_cluster_id", "_node")
+    __slots__ = ("_address_book", "_cluster_id", "_encoded", "_encoded_for", "_node")
 
     def __init__(
         self, node: Serving, cluster_id: int, address_book: AddressBook = AS_THE_CLUSTER_KNOWS
@@ -21,6 +21,8 @@ class ResponseHeaders:
         self._node = node
         self._cluster_id = cluster_id
         self._address_book = address_book
+        self._encoded = b""
+        self._encoded_for: object = None
 
     def at(self, revision: int) -> common_pb2.ResponseHeader:
         """Returns the header of an answer at `revision`, with the term and leader of this moment."""
@@ -32,6 +34,12 @@ class ResponseHeaders:
             term=node.term,
             revision=revision,
         )
+
+    def encoded(self) -> bytes:
+        """Returns the header of this moment, encoded, without a revision."""
+        if (current := (self._node.term, self._node.leader_id)) != self._encoded_for:
+            self._encoded, self._encoded_for = self.at(0).SerializeToString(), current
+        return self._encoded
 
     def client_address(self, node_id: int) -> str:
         """Returns where a member serves clients; empty if it is not known."""

@@ -180,8 +180,7 @@ class DeviceCalls:
             ended = self._fail(device, call_id, outcome)
         else:
             try:
-                header = self._host.headers.at(0).SerializeToString()
-                response = encode_response(request, outcome, header, self._writer)
+                response = encode_response(request, outcome, self._host.headers.encoded(), self._writer)
             except Exception as error:  # noqa: BLE001 - becomes the result of this call
                 self._writer.take()
                 ended = self._fail(device, call_id, error)
