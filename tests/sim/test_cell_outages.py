@@ -9,12 +9,14 @@ import pytest
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.core.rows import find_user
 from kvraft.node.cells import router
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.cells.retry import PATIENCE_S
 from kvraft.rpc.users import message_service
 from tests.sim.cells import mutants
+from tests.sim.cells.sessions import GATEWAY_TTL_MS
 from tests.sim.cells.site import Site, batch, on_three_cells, send, succeeded
 
 PROMPT_S = 0.5
@@ -168,5 +170,22 @@ def test_a_slow_batch_of_sends_is_completed_while_it_makes_progress(monkeypatch:
         outcome = await site.write(0, batch(*commands), options=message_service._BATCH_OPTIONS)
         assert all(map(succeeded, outcome.result.answers)), outcome
         assert site.queue(site.user(1)) == list("1234")
+
+    on_three_cells(story)
+
+
+@pytest.mark.parametrize("down", [0, 1], ids=["cell 0", "its own cell"])
+def test_a_gateway_that_renews_keeps_its_sessions_through_an_outage(down: int) -> None:
+    async def story(site: Site) -> None:
+        hello = {"user_id": site.user(1), "device_id": "phone", "lease_id": 1 << 52}
+        session = (await site.apply(1, connect_device=hello)).result.response.session
+        site.world.cells[down].elect(30)
+        for _ in range(40):
+            await asyncio.sleep(1)
+            await site.write(1, Command(user_data={"renew_gateway_lease": {"lease_id": 1 << 52}}))
+        assert sessions.find(site.node(1).state, site.user(1), "phone") == session
+        site.world.cells[0].elect(30)
+        await asyncio.sleep(GATEWAY_TTL_MS / 1_000 + 1)
+        assert sessions.find(site.node(1).state, site.user(1), "phone") is None, "it expires without cell 0"
 
     on_three_cells(story)
