@@ -100,7 +100,7 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         Kind.GAUGE,
         "kvraft_gateway_streams",
-        "Open gRPC streams, event streams, WebSockets and long polls.",
+        "Open device connections, gRPC streams, event streams, WebSockets and long polls.",
         lambda seen: {(kind,): count for kind, count in seen.streams.counts.items()},
         ("kind",),
     ),

@@ -21,6 +21,7 @@ from kvraft.v1 import (
     contact_pb2,
     gateway_pb2,
     gateway_pb2_grpc,
+    group_pb2,
     history_pb2,
     message_pb2,
     session_pb2,
@@ -107,6 +108,19 @@ def test_a_chat_needs_only_one_connection(site: Site, phone: Connect, transport:
     bobs.close()
     anns.wait(lambda: anns.is_online(bob) is False)
     assert queued(site, bob) == 0  # the acknowledgement just before the close was applied
+
+
+def test_a_device_does_not_receive_its_own_group_messages(site: Site, phone: Connect) -> None:
+    ann, bob, group = site.new_id(0), site.new_id(1), site.new_id(1)
+    anns, bobs = phone(ann), phone(bob)
+    anns.call(group_pb2.CreateGroupRequest(group={"group_id": group}, owner_id=ann, member_ids=[bob]))
+    anns.call(text(group, "typing", is_group=True, ephemeral=True))
+    anns.call(text(group, "question", is_group=True))
+    while bobs.receive().message.message_id != "question":
+        pass
+    bobs.call(text(group, "answer", is_group=True))
+    while (name := anns.receive().message.message_id) != "answer":
+        assert name not in ("typing", "question")
 
 
 @pytest.mark.parametrize("recipient_cell", [0, 1])

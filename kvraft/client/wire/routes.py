@@ -101,7 +101,7 @@ async def health_of(endpoint: Endpoint) -> bool | None:
         await call.done_writing()
         if isinstance(answer := await call.read(), bytes):
             health = health_pb2.HealthCheckResponse.FromString(answer)
-            return health.status == health_pb2.HealthCheckResponse.SERVING
+            return bool(health.status == health_pb2.HealthCheckResponse.SERVING)
     return None
 
 

@@ -212,9 +212,10 @@ class Connection(Handle):
         self._last_call_id = call_id
         while len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.is_behind:
             await self._until_progress()
+        name = ""
         try:
             method = method_named(call.method)
-            self._caller.allowance.take(method.name)
+            self._caller.allowance.take(name := method.name)
             if call_id in errors:
                 raise errors[call_id]
             # Decoding a large request bounds what it will cost the node.
@@ -222,7 +223,7 @@ class Connection(Handle):
             if is_decoded and is_long_poll(await decode(method.request, request)):
                 raise invalid("`wait` is not supported on a device's connection")
         except KvraftError as error:
-            self._emit_error(call_id, "", failures.device_error(error))
+            self._emit_error(call_id, name, failures.device_error(error))
             await asyncio.sleep(0)  # no other limit slows such calls down
             return
         if not self.has_ended:

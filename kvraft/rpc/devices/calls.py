@@ -101,13 +101,18 @@ class DeviceCalls:
         if method is None or not call.id:
             self._fail(device, call.id, invalid("method", "is not a unary RPC, or the call has no ID"))
             return
+        encoded = call.request
         if method.to_command is not None:
             with suppress(DecodeError):  # the gate reports it
-                request = method.decode(call.request)
-                if type(request) is not message_pb2.SendMessageRequest or not request.ephemeral:
+                request = method.decode(encoded)
+                is_send = type(request) is message_pb2.SendMessageRequest
+                if is_send and not request.message.sender_device_id:
+                    _name_sender(request.message, device)
+                if not (is_send and request.ephemeral):
                     self._accept(device, call.id, method, request)
                     return
-        work = self._in_task(device, call.id, method.path, CarriedCall(device.call.context, call.request))
+                encoded = request.SerializeToString()
+        work = self._in_task(device, call.id, method.path, CarriedCall(device.call.context, encoded))
         if method.operation.changes_state:
             device.unfinished += 1
             device.spawn(work).add_done_callback(lambda _: device.finish())
@@ -203,3 +208,9 @@ class DeviceCalls:
         if is_interrupted:
             device.end(RequestError.of(Reason.NOT_LEADER))
         return failure.reason.name
+
+
+def _name_sender(message: message_pb2.Message, device: Device) -> None:
+    """Makes the connection's device the sending one, which receives no copy of its own message."""
+    if message.sender_id in ("", device.user_id):
+        message.sender_id, message.sender_device_id = device.user_id, device.device_id

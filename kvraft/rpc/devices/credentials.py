@@ -72,9 +72,13 @@ class DeviceCall(Call):
     async def refresh(self, token: str, user_id: str, device_id: str) -> None:
         """Replaces the token with one for the same caller. Raises RequestError."""
         new = DeviceCall(self._host, self.context.with_token(token), self.on_end)
-        await new.authenticate(user_id, device_id)
+        other = RequestError(Reason.FORBIDDEN, "the new token is for another user or device; reconnect")
+        try:
+            await new.authenticate(user_id, device_id)
+        except RequestError as error:
+            raise (other if error.reason is Reason.FORBIDDEN else error) from None
         if new.caller.name != self.caller.name:
-            raise RequestError.of(Reason.FORBIDDEN, "the new token is for another caller")
+            raise other
         self.context, self.credentials, self.judgement = new.context, new.credentials, new.judgement
         self.caller = new.caller
         self.checked_revision, self.checked_version = new.checked_revision, new.checked_version

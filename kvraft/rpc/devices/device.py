@@ -209,7 +209,7 @@ class Device:
             )
         except RequestError as error:
             if error.reason is Reason.SESSION_OPEN:
-                raise RequestError.of(Reason.SESSION_SUPERSEDED) from None
+                raise _superseded() from None
             raise
         return session.epoch
 
@@ -321,7 +321,9 @@ class Device:
             reason = closed.reason
             if reason is Reason.NOT_LEADER and self.carrier.host.node.knows_all_committed:
                 reason = Reason.SHARD_MOVED
-            self.end(RequestError(reason, closed.message))
+            self.end(
+                _superseded() if reason is Reason.SESSION_SUPERSEDED else RequestError(reason, closed.message)
+            )
         self._close_if_finished()
 
     def _release_deliveries(self) -> None:
@@ -367,6 +369,10 @@ class Device:
     def _forget(self, *, closes_session: bool) -> None:
         self.call.on_end = _ignore  # breaks the reference cycle, because nodes rarely collect garbage
         self.carrier.forget(self, closes_session=closes_session and self.epoch > 0)
+
+
+def _superseded() -> RequestError:
+    return RequestError(Reason.SESSION_SUPERSEDED, "the device has connected elsewhere")
 
 
 def _ignore(_: RequestError) -> None: ...

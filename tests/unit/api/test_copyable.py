@@ -53,6 +53,7 @@ def made(kind: type[Exception]) -> Exception:
         value: object = {
             "violations": (FieldViolation("f", "d"),),
             "retry_after_s": 0.25,
+            "retry_after_ms": 250,
             "oldest_revision": 7,
             "number": 3,
             "applied": "unknown",

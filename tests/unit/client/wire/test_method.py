@@ -19,8 +19,13 @@ MODULES = [
     for info in pkgutil.walk_packages(kvraft.client.__path__, "kvraft.client.")
 ]
 """What nodes say to each other, which no client does."""
-UNUSED = {"/kvraft.v1.LeaseService/KeepAliveLeases", "/kvraft.v1.PipelineService/BatchCall"}
-"""For gateways, with very many leases or calls; the library renews, and makes, each by itself."""
+UNUSED = {
+    "/kvraft.v1.LeaseService/KeepAliveLeases",
+    "/kvraft.v1.PipelineService/BatchCall",
+    "/kvraft.v1.GatewayService/Multiplex",
+    "/kvraft.v1.DeviceService/ConnectDevice",
+}
+"""For gateways and for end users' devices."""
 BATCHED = {
     request.DESCRIPTOR
     for command in (pipeline_pb2.WriteCommand, user_data_pb2.UserDataCommand)
@@ -68,7 +73,13 @@ def test_what_has_no_number_says_how_it_may_be_repeated(path: str) -> None:
     rpc = RPCS[path]
     is_numbered = rpc.input_type in BATCHED or "request_id" in rpc.input_type.fields_by_name
     # What is said in these streams is repeated by what their frames carry: numbers of batches and of queues.
-    if not is_numbered and rpc.name not in ("Pipeline", "BatchCall", "ReceiveMessages"):
+    if not is_numbered and rpc.name not in (
+        "Pipeline",
+        "BatchCall",
+        "ReceiveMessages",
+        "ConnectDevice",
+        "Multiplex",
+    ):
         assert _level(rpc) != MethodOptions.IDEMPOTENCY_UNKNOWN
 
 
