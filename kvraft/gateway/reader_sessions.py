@@ -33,7 +33,10 @@ PROBE_INTERVAL_S = 2.0
 """Interval of comments on such a stream. Over HTTP/1.1, only a write detects that the reader has left."""
 _RETRY_S = (1.0, 3.0)
 _ACKNOWLEDGE_ATTEMPTS = 3
-_NEEDS_OWN_LEASE = (Reason.FEATURE_LEVEL, Reason.UNIMPLEMENTED, Reason.SHARD_MOVED)
+_NEEDS_OWN_LEASE = (Reason.FEATURE_LEVEL, Reason.UNIMPLEMENTED, Reason.SHARD_MOVED, Reason.NO_LEADER)
+"""The last two include leaders that this gateway can reach only through other nodes."""
+_START_S = 1.0
+"""How long a stream waits for its session before it begins without one."""
 _ACKNOWLEDGE = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name[
     "AcknowledgeMessages"
 ]
@@ -65,7 +68,8 @@ async def while_online(
             try:
                 call.caller.allowance.check_method("OpenSession")
                 keeper = asyncio.create_task(_keep_session(cells, call, request, started))
-                if (refusal := await started) is not None:
+                await asyncio.wait((started,), timeout=_START_S)
+                if started.done() and (refusal := started.result()) is not None:
                     raise refusal
             except PermissionDenied:
                 if is_required:

@@ -8,14 +8,14 @@ the log, has renewed it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable
 from itertools import islice
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import features, leases
+from kvraft.machine import features, leases, work
 from kvraft.machine.leases import Lease
-from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, RevokeLeaseResult
+from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, Result, RevokeLeaseResult
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.accounts import gateway_leases, sessions
 from kvraft.machine.users.core import keys
@@ -26,7 +26,8 @@ KEYS_AT_ONCE_MAX = 10_000
 """Keys and sessions that end with leases in one command, as many as DeleteRange: it would hold up everything
 else too long otherwise. A lease with more of them ends in steps of so many."""
 SESSIONS_AT_ONCE_MAX = 100
-"""Of those, the sessions, from feature level 3. Ending one costs as much as deleting dozens of keys."""
+"""Sessions that expire in one command, from feature level 3. Each costs as much as dozens of keys."""
+_REVOKED_PER_STEP = 20
 
 _Doomed = bytes | tuple[str, str]
 """A key, or the user and device of a session."""
@@ -65,12 +66,19 @@ def _renew_one(state: StateTransaction, lease_id: int, clock_ms: int) -> int:
     return lease.ttl_ms
 
 
-def revoke(space: UserSpace, command: command_pb2.RevokeLeaseCommand) -> RevokeLeaseResult | Failed:
-    """Ends a lease now. Of very many keys and sessions the leader ends those that are left (`expire`)."""
+def revoke(space: UserSpace, command: command_pb2.RevokeLeaseCommand) -> Generator[int, None, Result]:
+    """Ends a lease now, in steps. The leader ends what exceeds `KEYS_AT_ONCE_MAX` later (`expire`)."""
     lease = leases.get_own(space.state, command.lease_id, space.space.caller)
     if lease is None:
         return Failed(Reason.LEASE_NOT_FOUND, command.lease_id)
-    return RevokeLeaseResult(_end(space, lease, *_first(space, lease)))
+    doomed, goes_on = _first(space, lease, KEYS_AT_ONCE_MAX)
+    yield work.ahead_for_queues(len(doomed))
+    deleted = 0
+    for start in range(0, len(doomed), _REVOKED_PER_STEP):
+        deleted += _delete(space, lease, doomed[start : start + _REVOKED_PER_STEP])
+        yield 0
+    _end(space, lease, [], goes_on)
+    return RevokeLeaseResult(deleted)
 
 
 def expire(space: UserSpace, lease_ids: Iterable[int]) -> bool:
@@ -82,7 +90,7 @@ def expire(space: UserSpace, lease_ids: Iterable[int]) -> bool:
         lease = leases.find(space.state, lease_id)
         if lease is None or lease.expires_ms > space.clock_ms:
             continue
-        doomed, goes_on = _first(space, lease)
+        doomed, goes_on = _first(space, lease, sessions_at_once(space))
         session_count = sum(isinstance(each, tuple) for each in doomed)
         if changed and (goes_on or len(doomed) > left or session_count > sessions_left):
             break
@@ -112,7 +120,7 @@ def _end_gateway(space: UserSpace, lease_id: int, count_max: int) -> int:
 
 
 def sessions_at_once(space: UserSpace) -> int:
-    """Returns how many sessions one command may end."""
+    """Returns how many sessions may expire in one command."""
     return SESSIONS_AT_ONCE_MAX if space.level >= features.GATEWAY_LEASES else KEYS_AT_ONCE_MAX
 
 
@@ -120,23 +128,32 @@ def end_all(space: UserSpace) -> None:
     """Ends every lease, whatever its time and however much ends with it."""
     for lease_id in list(leases.due(space.state, leases.END_OF_TIME_MS)):
         while (lease := leases.find(space.state, lease_id)) is not None:
-            _end(space, lease, *_first(space, lease))
+            _end(space, lease, *_first(space, lease, sessions_at_once(space)))
     for lease_id in list(gateway_leases.due(space.state, leases.END_OF_TIME_MS)):
         while gateway_leases.expiry_of(space.state, lease_id) is not None:
             _end_gateway(space, lease_id, KEYS_AT_ONCE_MAX)
 
 
-def _first(space: UserSpace, lease: Lease) -> tuple[list[_Doomed], bool]:
+def _first(space: UserSpace, lease: Lease, sessions_max: int) -> tuple[list[_Doomed], bool]:
     """Returns the keys and then the sessions of a lease that one command ends, and whether more remain."""
     state, lease_id = space.state, lease.lease_id
     doomed: list[_Doomed] = list(islice(leases.attached(state, lease_id), KEYS_AT_ONCE_MAX + 1))
-    count_max = min(KEYS_AT_ONCE_MAX, len(doomed) + sessions_at_once(space))
+    count_max = min(KEYS_AT_ONCE_MAX, len(doomed) + sessions_max)
     doomed += islice(sessions.indexed(state, keys.BY_LEASE, lease_id), count_max + 1 - len(doomed))
     return doomed[:count_max], len(doomed) > count_max
 
 
-def _end(space: UserSpace, lease: Lease, doomed: list[_Doomed], goes_on: bool) -> int:
-    """Ends these keys and sessions, and then the lease unless more remain. Returns the number of keys."""
+def _end(space: UserSpace, lease: Lease, doomed: list[_Doomed], goes_on: bool) -> None:
+    """Ends these keys and sessions, and then the lease unless more remain."""
+    _delete(space, lease, doomed)
+    if goes_on:
+        leases.begin_end(space.state, lease)
+    else:
+        leases.remove(space.state, lease)
+
+
+def _delete(space: UserSpace, lease: Lease, doomed: list[_Doomed]) -> int:
+    """Returns the number of keys."""
     deleted = 0
     for each in doomed:
         if isinstance(each, bytes):
@@ -147,8 +164,4 @@ def _end(space: UserSpace, lease: Lease, doomed: list[_Doomed], goes_on: bool) -
         else:
             ended = sessions.end(space, *each, SessionEnd.EXPIRED)
             assert ended, f"a session belongs to lease {lease.lease_id} but does not exist"
-    if goes_on:
-        leases.begin_end(space.state, lease)
-    else:
-        leases.remove(space.state, lease)
     return deleted

@@ -378,10 +378,7 @@ class Machine:
             case "renew_leases":
                 result = lease_commands.renew(self._state, command.renew_leases, self.clock_ms)
             case "revoke_lease":
-                users = self._users(space)
-                result = lease_commands.revoke(users, command.revoke_lease)
-                changed = not isinstance(result, Failed)
-                space.work += users.work
+                return self._execute_revoke(space, command.revoke_lease)
             case "expire":
                 return self._execute_expire(space, command.expire, term)
             case "cell":
@@ -399,6 +396,13 @@ class Machine:
     ) -> Generator[None, None, Answer]:
         result = yield from self._run_steps(users, steps)
         return (yield from self._finish_steps(users.space, result, changed=users.changed))
+
+    def _execute_revoke(
+        self, space: KvSpace, command: command_pb2.RevokeLeaseCommand
+    ) -> Generator[None, None, Answer]:
+        users = self._users(space)
+        result = yield from self._run_steps(users, lease_commands.revoke(users, command))
+        return (yield from self._finish_steps(space, result, changed=not isinstance(result, Failed)))
 
     def _execute_expire(
         self, space: KvSpace, command: command_pb2.ExpireCommand, term: int

@@ -57,6 +57,8 @@ _WAIT_S_MAX = 3_600.0
 _WAIT_PRECISION_S = 0.1
 _LONG_POLLS = (message_pb2.PullMessagesRequest, push_pb2.LeasePushEntriesRequest)
 _PUSH_FEED = (push_pb2.LeasePushEntriesRequest, push_pb2.AcknowledgePushEntriesRequest)
+_AUTH = "/kvraft.v1.AuthService/"
+"""Only cell 0 applies its writes."""
 _OF_MANY_USERS = (session_pb2.GetPresenceRequest, message_pb2.BatchSendMessagesRequest)
 
 
@@ -109,7 +111,7 @@ class Caller:
         if cells is None or cells.is_idle:
             return None
         known = method_of(method)
-        if needs_home(known.path):
+        if needs_home(known.path) or (known.path.startswith(_AUTH) and type(request) in _places()):
             nodes = cells.home
         elif (owners := owners_of(known, request)) and not isinstance(request, _OF_MANY_USERS):
             nodes = self._nodes_of(owners[0])

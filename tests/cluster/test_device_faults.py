@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import signal
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -16,12 +18,13 @@ from typing import Any
 import pytest
 
 from kvraft.client import SyncClient
+from kvraft.local.ports import free_ports
 from kvraft.v1 import group_pb2, message_pb2
 from kvraft.v1.device_pb2 import DeviceError
 from tests.cluster.cell_chat import running
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device, text
-from tests.cluster.fronts import Front, secured_front
+from tests.cluster.fronts import Front, front, secured_front
 from tests.cluster.harness import PATIENCE_S, Cluster, until
 
 pytestmark = pytest.mark.slow
@@ -188,6 +191,28 @@ def test_devices_and_readers_share_one_lease(site: Site) -> None:
     with site.gateway.events("/v1/users/reader/devices/phone/messages?online=true"):
         (reader,) = site.admin.sessions.list(user_id="reader").sessions
         assert {site.sessions(each)[0].lease_id for each in devices} == {reader.lease_id}
+
+
+@pytest.mark.nightly
+def test_a_reader_goes_online_through_a_gateway_that_cannot_reach_the_leader(tmp_path: Path) -> None:
+    """The nodes advertise ports on which nothing listens, as behind a port mapping."""
+    ports = free_ports(9)
+    members = [f"--initial-member={n + 1}=127.0.0.1:{ports[n]},127.0.0.1:{ports[n + 3]}" for n in range(3)]
+    addresses = [f"127.0.0.1:{port}" for port in ports[6:9]]
+    with ExitStack() as stack:
+        for number, address in enumerate(addresses, 1):
+            flags = (
+                f"--node-id={number}",
+                f"--data-dir={tmp_path / str(number)}",
+                f"--client-address={address}",
+            )
+            command = [sys.executable, "-m", "kvraft", "serve", "--cluster-name=mapped", *flags, *members]
+            stack.callback(stack.enter_context(subprocess.Popen(command)).kill)
+        client = stack.enter_context(SyncClient(addresses, timeout_s=PATIENCE_S))
+        client.sessions.register_device("ann", "phone")
+        follower = addresses[client.cluster.status().header.leader_id % 3]
+        with front(follower) as gateway, gateway.events("/v1/users/ann/devices/phone/messages?online=true"):
+            until(lambda: client.sessions.list(user_id="ann").sessions, "she is online")
 
 
 def test_a_device_continues_at_another_gateway(site: Site) -> None:

@@ -103,6 +103,15 @@ async def test_a_group_in_another_cell_is_counted_unless_an_unread_message_is_de
 
 
 @chatting
+async def test_a_deleted_group_in_another_cell_has_no_count(chat: Chat) -> None:
+    await chat.create_team()
+    await chat.send(ANN, "team", "one")
+    await chat.client.write(group_pb2.DeleteGroupRequest(group_id="team"))
+    await chat.settle()
+    assert (await counts(chat, BOB), await total(chat, BOB)) == ([None], 0)
+
+
+@chatting
 async def test_the_cost_of_the_total_does_not_depend_on_direct_conversations(chat: Chat) -> None:
     async def rows_read(peers: range) -> int:
         await apply_all(chat, [send(ANN, "m", f"peer{each}", keep_history=True) for each in peers])

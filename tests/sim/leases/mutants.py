@@ -162,7 +162,7 @@ def _idle_time_is_lost(patch: Patch) -> None:
 
 
 def _keys_outlive_their_lease(patch: Patch) -> None:
-    patch.setattr(lease_commands, "_first", lambda *_: [])
+    patch.setattr(lease_commands, "_first", lambda *_: ([], False))
 
 
 def _moved_keys_stay_at_both(patch: Patch) -> None:

@@ -49,8 +49,7 @@ type LeaseServiceClient interface {
 	// lease is reported with `ttl_ms` 0.
 	KeepAliveLeases(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[KeepAliveLeasesRequest, KeepAliveLeasesResponse], error)
 	// Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-	// are removed in one revision, and the rest shortly afterwards in batches of 10,000. From feature
-	// level 3, each batch has at most 100 sessions. An unknown lease returns
+	// are removed in one revision, and the rest shortly afterwards in batches. An unknown lease returns
 	// NOT_FOUND with reason LEASE_NOT_FOUND.
 	RevokeLease(ctx context.Context, in *RevokeLeaseRequest, opts ...grpc.CallOption) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.
@@ -145,8 +144,7 @@ type LeaseServiceServer interface {
 	// lease is reported with `ttl_ms` 0.
 	KeepAliveLeases(grpc.BidiStreamingServer[KeepAliveLeasesRequest, KeepAliveLeasesResponse]) error
 	// Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-	// are removed in one revision, and the rest shortly afterwards in batches of 10,000. From feature
-	// level 3, each batch has at most 100 sessions. An unknown lease returns
+	// are removed in one revision, and the rest shortly afterwards in batches. An unknown lease returns
 	// NOT_FOUND with reason LEASE_NOT_FOUND.
 	RevokeLease(context.Context, *RevokeLeaseRequest) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.

@@ -164,6 +164,8 @@ def encoded_unread(state: StateReader, user_id: str, message: bytes) -> bytes:
     group_id = reader.text(5)
     place = history_rows.view_of(user_id, recipient_id if sender_id == user_id else sender_id, group_id)
     is_local = not group_id or placement.is_served(state, group_id)
+    if not is_local and state.get(keys.user_group_key(user_id, group_id)) is None:
+        return b""  # a former member's view hears of no deletion
     conversation = find(state, place) if is_local else _without_log(state, place)
     if conversation is None:
         return b""

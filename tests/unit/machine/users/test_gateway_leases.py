@@ -121,7 +121,8 @@ def test_the_sessions_of_a_clients_lease_end_in_steps_from_level_3(level: int, l
     for number in range(150):
         open_session(store, f"user{number}")
 
-    store.revoke(LEASE)
+    store.now_ms += 10_000
+    store.expire(LEASE)
     assert len(users(store)) == left
     store.expire(LEASE)
     assert (users(store), findings(store)) == ([], [])
@@ -153,6 +154,20 @@ def test_a_clients_earlier_lease_with_the_same_id_stays_apart(store: UserStore, 
     store.revoke(LEASE) if ended == "client" else expire(store)
 
     assert (users(store), findings(store)) == (["alice" if ended == "client" else "mallory"], [])
+
+
+def test_a_revocation_closes_all_sessions_before_it_returns(store: UserStore) -> None:
+    """As in 0.3.0: an application's gateway revokes its lease at a restart, and grants the ID again."""
+    grant = Command(grant_lease={"lease_id": LEASE, "ttl_ms": 60_000})
+    store.apply(grant)
+    for number in range(300):
+        open_session(store, f"user{number}")
+    assert len(users(store)) == 300
+
+    store.revoke(LEASE)
+
+    assert (users(store), findings(store)) == ([], [])
+    assert not isinstance(store.apply(grant).result, Failed)
 
 
 def test_an_erasure_leaves_nothing_of_the_session(store: UserStore) -> None:
