@@ -8,12 +8,12 @@ the log, has renewed it.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
-from itertools import islice
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, islice
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import features, leases, work
+from kvraft.machine import leases, work
 from kvraft.machine.leases import Lease
 from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, Result, RevokeLeaseResult
 from kvraft.machine.space import KvSpace
@@ -26,8 +26,7 @@ KEYS_AT_ONCE_MAX = 10_000
 """Keys and sessions that end with leases in one command, as many as DeleteRange: it would hold up everything
 else too long otherwise. A lease with more of them ends in steps of so many."""
 SESSIONS_AT_ONCE_MAX = 100
-"""Sessions that expire in one command, from feature level 3. Each costs as much as dozens of keys."""
-_REVOKED_PER_STEP = 20
+"""Sessions of gateway leases that expire in one command. Each costs as much as dozens of keys."""
 
 _Doomed = bytes | tuple[str, str]
 """A key, or the user and device of a session."""
@@ -71,33 +70,29 @@ def revoke(space: UserSpace, command: command_pb2.RevokeLeaseCommand) -> Generat
     lease = leases.get_own(space.state, command.lease_id, space.space.caller)
     if lease is None:
         return Failed(Reason.LEASE_NOT_FOUND, command.lease_id)
-    doomed, goes_on = _first(space, lease, KEYS_AT_ONCE_MAX)
+    doomed, goes_on = _first(space, lease)
     yield work.ahead_for_queues(len(doomed))
-    deleted = 0
-    for start in range(0, len(doomed), _REVOKED_PER_STEP):
-        deleted += _delete(space, lease, doomed[start : start + _REVOKED_PER_STEP])
-        yield 0
-    _end(space, lease, [], goes_on)
-    return RevokeLeaseResult(deleted)
+    return RevokeLeaseResult((yield from _end(space, lease, doomed, goes_on)))
 
 
-def expire(space: UserSpace, lease_ids: Iterable[int]) -> bool:
+def expire(space: UserSpace, lease_ids: Iterable[int]) -> Generator[int, None, bool]:
     """Ends those leases that are past their time, in the given order. A lease whose keys and sessions do not
     fit beside those of the leases before it is left for the next time. False: nothing was changed."""
-    changed = False
-    left, sessions_left = KEYS_AT_ONCE_MAX, sessions_at_once(space)
+    due: dict[int, tuple[Lease, list[_Doomed], bool]] = {}
+    left = KEYS_AT_ONCE_MAX
     for lease_id in lease_ids:
         lease = leases.find(space.state, lease_id)
-        if lease is None or lease.expires_ms > space.clock_ms:
+        if lease is None or lease.expires_ms > space.clock_ms or lease_id in due:
             continue
-        doomed, goes_on = _first(space, lease, sessions_at_once(space))
-        session_count = sum(isinstance(each, tuple) for each in doomed)
-        if changed and (goes_on or len(doomed) > left or session_count > sessions_left):
+        doomed, goes_on = _first(space, lease)
+        if due and (goes_on or len(doomed) > left):
             break
-        _end(space, lease, doomed, goes_on)
-        left, sessions_left = left - len(doomed), sessions_left - session_count
-        changed = True
-    return changed
+        due[lease_id] = lease, doomed, goes_on
+        left -= len(doomed)
+    yield work.ahead_for_queues(KEYS_AT_ONCE_MAX - left)
+    for each in due.values():
+        yield from _end(space, *each)
+    return bool(due)
 
 
 def expire_gateways(space: UserSpace, lease_ids: Iterable[int]) -> None:
@@ -119,41 +114,29 @@ def _end_gateway(space: UserSpace, lease_id: int, count_max: int) -> int:
     return len(devices) - goes_on
 
 
-def sessions_at_once(space: UserSpace) -> int:
-    """Returns how many sessions may expire in one command."""
-    return SESSIONS_AT_ONCE_MAX if space.level >= features.GATEWAY_LEASES else KEYS_AT_ONCE_MAX
-
-
 def end_all(space: UserSpace) -> None:
     """Ends every lease, whatever its time and however much ends with it."""
     for lease_id in list(leases.due(space.state, leases.END_OF_TIME_MS)):
         while (lease := leases.find(space.state, lease_id)) is not None:
-            _end(space, lease, *_first(space, lease, sessions_at_once(space)))
+            for _ in _end(space, lease, *_first(space, lease)):
+                pass
     for lease_id in list(gateway_leases.due(space.state, leases.END_OF_TIME_MS)):
         while gateway_leases.expiry_of(space.state, lease_id) is not None:
             _end_gateway(space, lease_id, KEYS_AT_ONCE_MAX)
 
 
-def _first(space: UserSpace, lease: Lease, sessions_max: int) -> tuple[list[_Doomed], bool]:
+def _first(space: UserSpace, lease: Lease) -> tuple[list[_Doomed], bool]:
     """Returns the keys and then the sessions of a lease that one command ends, and whether more remain."""
     state, lease_id = space.state, lease.lease_id
-    doomed: list[_Doomed] = list(islice(leases.attached(state, lease_id), KEYS_AT_ONCE_MAX + 1))
-    count_max = min(KEYS_AT_ONCE_MAX, len(doomed) + sessions_max)
-    doomed += islice(sessions.indexed(state, keys.BY_LEASE, lease_id), count_max + 1 - len(doomed))
-    return doomed[:count_max], len(doomed) > count_max
+    found: Iterator[_Doomed] = chain(
+        leases.attached(state, lease_id), sessions.indexed(state, keys.BY_LEASE, lease_id)
+    )
+    doomed = list(islice(found, KEYS_AT_ONCE_MAX + 1))
+    return doomed[:KEYS_AT_ONCE_MAX], len(doomed) > KEYS_AT_ONCE_MAX
 
 
-def _end(space: UserSpace, lease: Lease, doomed: list[_Doomed], goes_on: bool) -> None:
-    """Ends these keys and sessions, and then the lease unless more remain."""
-    _delete(space, lease, doomed)
-    if goes_on:
-        leases.begin_end(space.state, lease)
-    else:
-        leases.remove(space.state, lease)
-
-
-def _delete(space: UserSpace, lease: Lease, doomed: list[_Doomed]) -> int:
-    """Returns the number of keys."""
+def _end(space: UserSpace, lease: Lease, doomed: list[_Doomed], goes_on: bool) -> Generator[int, None, int]:
+    """Ends these keys and sessions, and then the lease unless more remain. Returns the number of keys."""
     deleted = 0
     for each in doomed:
         if isinstance(each, bytes):
@@ -164,4 +147,9 @@ def _delete(space: UserSpace, lease: Lease, doomed: list[_Doomed]) -> int:
         else:
             ended = sessions.end(space, *each, SessionEnd.EXPIRED)
             assert ended, f"a session belongs to lease {lease.lease_id} but does not exist"
+            yield 0
+    if goes_on:
+        leases.begin_end(space.state, lease)
+    else:
+        leases.remove(space.state, lease)
     return deleted

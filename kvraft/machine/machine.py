@@ -464,7 +464,7 @@ class Machine:
             return False
         if command.user_data:
             yield due.work_ahead(users)
-        ended = lease_commands.expire(users, command.lease_ids)
+        ended = yield from lease_commands.expire(users, command.lease_ids)
         lease_commands.expire_gateways(users, command.gateway_lease_ids)
         forgotten, work = self._clients.forget_idle(command.client_ids, self.clock_ms)
         if command.user_data:

@@ -96,8 +96,8 @@ class LeaseServiceServicer:
 
     def RevokeLease(self, request, context):
         """Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-        are removed in one revision, and the rest shortly afterwards in batches. An unknown lease returns
-        NOT_FOUND with reason LEASE_NOT_FOUND.
+        are removed in one revision, and the rest shortly afterwards in batches of 10,000. An unknown
+        lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

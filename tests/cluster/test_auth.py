@@ -105,6 +105,8 @@ def test_nobody_comes_in_without_credentials_and_nobody_stays_who_lost_them(tmp_
 
         services = [service for file in contract() for service in file.services_by_name.values()]
         paths = [f"/{service.full_name}/{method.name}" for service in services for method in service.methods]
+        # These authenticate each device instead, which test_devices.py checks.
+        paths = [each for each in paths if not each.endswith(("/Multiplex", "/ConnectDevice"))]
         assert len(paths) > 50
         for member in cluster.members.values():
             address = member.client_address

@@ -8,7 +8,7 @@ from itertools import islice
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand, OutboxEntry
-from kvraft.machine import keys, lease_commands, shards
+from kvraft.machine import features, keys, lease_commands, shards
 from kvraft.machine.cells import copies, directory, earlier_keys, inbox, moves, residue, routing
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
@@ -107,7 +107,9 @@ def _end_sessions(space: UserSpace, command: EndSessionsCommand) -> None:
         for lease_id in command.lease_ids
         for device in sessions.indexed(space.state, BY_LEASE, lease_id)
     )
-    for device in list(islice(found, min(SESSIONS_AT_ONCE_MAX, lease_commands.sessions_at_once(space)))):
+    is_stepped = space.level >= features.GATEWAY_LEASES
+    count_max = lease_commands.SESSIONS_AT_ONCE_MAX if is_stepped else SESSIONS_AT_ONCE_MAX
+    for device in list(islice(found, count_max)):
         session = sessions.find(space.state, *device)
         if session is not None and session.epoch <= command.through_revision:
             sessions.end(space, *device, SessionEnd.EXPIRED)

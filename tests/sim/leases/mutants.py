@@ -9,7 +9,7 @@ out: what it would propose too early are candidates, and the other two judge the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any
 
 import pytest
@@ -44,10 +44,10 @@ def _expiry_of_any_term(patch: Patch) -> None:
 def _expiry_at_any_time(patch: Patch) -> None:
     expire = lease_commands.expire
 
-    def at_any_time(space: UserSpace, lease_ids: Iterable[int]) -> bool:
+    def at_any_time(space: UserSpace, lease_ids: Iterable[int]) -> Generator[int, None, bool]:
         clock_ms = space.clock_ms
         space.clock_ms = 1 << 62
-        changed = expire(space, lease_ids)
+        changed = yield from expire(space, lease_ids)
         space.clock_ms = clock_ms
         return changed
 

@@ -49,8 +49,8 @@ type LeaseServiceClient interface {
 	// lease is reported with `ttl_ms` 0.
 	KeepAliveLeases(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[KeepAliveLeasesRequest, KeepAliveLeasesResponse], error)
 	// Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-	// are removed in one revision, and the rest shortly afterwards in batches. An unknown lease returns
-	// NOT_FOUND with reason LEASE_NOT_FOUND.
+	// are removed in one revision, and the rest shortly afterwards in batches of 10,000. An unknown
+	// lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
 	RevokeLease(ctx context.Context, in *RevokeLeaseRequest, opts ...grpc.CallOption) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.
 	GetLease(ctx context.Context, in *GetLeaseRequest, opts ...grpc.CallOption) (*GetLeaseResponse, error)
@@ -144,8 +144,8 @@ type LeaseServiceServer interface {
 	// lease is reported with `ttl_ms` 0.
 	KeepAliveLeases(grpc.BidiStreamingServer[KeepAliveLeasesRequest, KeepAliveLeasesResponse]) error
 	// Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-	// are removed in one revision, and the rest shortly afterwards in batches. An unknown lease returns
-	// NOT_FOUND with reason LEASE_NOT_FOUND.
+	// are removed in one revision, and the rest shortly afterwards in batches of 10,000. An unknown
+	// lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
 	RevokeLease(context.Context, *RevokeLeaseRequest) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.
 	GetLease(context.Context, *GetLeaseRequest) (*GetLeaseResponse, error)

@@ -113,21 +113,6 @@ def test_sessions_expire_in_steps_until_a_connection_revives_the_lease(store: Us
     assert (len(users(store)), renew(store)) == (51, True)
 
 
-@pytest.mark.parametrize(("level", "left"), [(2, 0), (3, 50)])
-def test_the_sessions_of_a_clients_lease_end_in_steps_from_level_3(level: int, left: int) -> None:
-    store = UserStore()
-    store.level = level
-    store.apply(Command(grant_lease={"lease_id": LEASE, "ttl_ms": 10_000}))
-    for number in range(150):
-        open_session(store, f"user{number}")
-
-    store.now_ms += 10_000
-    store.expire(LEASE)
-    assert len(users(store)) == left
-    store.expire(LEASE)
-    assert (users(store), findings(store)) == ([], [])
-
-
 def test_clients_cannot_use_a_gateway_lease(store: UserStore) -> None:
     connect(store)
     store.now_ms += 1_000
@@ -156,15 +141,17 @@ def test_a_clients_earlier_lease_with_the_same_id_stays_apart(store: UserStore, 
     assert (users(store), findings(store)) == (["alice" if ended == "client" else "mallory"], [])
 
 
-def test_a_revocation_closes_all_sessions_before_it_returns(store: UserStore) -> None:
-    """As in 0.3.0: an application's gateway revokes its lease at a restart, and grants the ID again."""
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_the_sessions_of_a_clients_lease_end_together(store: UserStore, is_revoked: bool) -> None:
+    """As in 0.3.0: an application's gateway ends its lease at a restart, and grants the ID again."""
     grant = Command(grant_lease={"lease_id": LEASE, "ttl_ms": 60_000})
     store.apply(grant)
     for number in range(300):
         open_session(store, f"user{number}")
     assert len(users(store)) == 300
 
-    store.revoke(LEASE)
+    store.now_ms += 60_000
+    store.revoke(LEASE) if is_revoked else store.expire(LEASE)
 
     assert (users(store), findings(store)) == ([], [])
     assert not isinstance(store.apply(grant).result, Failed)
