@@ -12,6 +12,7 @@ cdef class LayeredState:
     cdef Table _active
     cdef readonly tuple _frozen
     cdef dict _cache
+    cdef set _absent
     cdef Py_ssize_t _cache_bytes, _scans
     cdef ScanCost _scan_cost
 

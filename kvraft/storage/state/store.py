@@ -23,6 +23,8 @@ two flushes would leave a table that every read must look into."""
 CACHE_BYTES = 4 << 20
 CACHED_ROW_BYTES_MAX = 256
 """Limits of the cache of small rows read from the engine, such as the user row that every send needs."""
+ABSENT_KEYS_MAX = 20_000
+"""Misses that are cached. Each message looks for blocks and revocations, which most users do not have."""
 _SCAN_WORK, _TOMBSTONES_PER_WORK = 3, 3
 
 
@@ -89,6 +91,8 @@ class LayeredState:
         self._cache: dict[bytes, bytes] = {}
         """Verified rows of `_reader`. The tables take precedence, so writes need not invalidate it."""
         self._cache_bytes = 0
+        self._absent: set[bytes] = set()
+        """Keys that `_reader` lacks."""
         self._scans, self._scan_cost = 0, ScanCost()
         self.history = History(engine.history)
         self._is_closed = False
@@ -106,8 +110,13 @@ class LayeredState:
         found = self._cache.get(key)
         if found is not None:
             return found
+        if key in self._absent:
+            return None
         row = self._reader.get(key)
-        if row is not None and len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
+        if row is None:
+            if len(self._absent) < ABSENT_KEYS_MAX:
+                self._absent.add(key)
+        elif len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
             self._cache[key] = row
             self._cache_bytes += len(key) + len(row) + ROW_OVERHEAD_BYTES
         return row
@@ -282,6 +291,7 @@ class LayeredState:
         self._is_closed = True
         self.abandon_rewrite()
         self._cache.clear()
+        self._absent.clear()
         self._reader.close()
         self._floor.leave()
 
@@ -305,7 +315,7 @@ class LayeredState:
         reader = self._floor.engine.reader()
         self._reader.close()
         self._reader = reader
-        self._cache, self._cache_bytes = {}, 0
+        self._cache, self._cache_bytes, self._absent = {}, 0, set()
 
     def _freeze_active(self) -> None:
         active = self._active
