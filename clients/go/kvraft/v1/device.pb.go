@@ -859,8 +859,8 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x012m\n" +
 	"\rDeviceService\x12\\\n" +
-	"\rConnectDevice\x12\x1f.kvraft.v1.ConnectDeviceRequest\x1a .kvraft.v1.ConnectDeviceResponse\"\x04\xaa\xbb\x18\x00(\x010\x01B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
+	"\rConnectDevice\x12\x1f.kvraft.v1.ConnectDeviceRequest\x1a .kvraft.v1.ConnectDeviceResponse\"\x04\xaa\xbb\x18\x00(\x010\x01BE\n" +
+	"\rdev.kvraft.v1B\x10DeviceOuterClassP\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (
 	file_kvraft_v1_device_proto_rawDescOnce sync.Once
