@@ -17,6 +17,7 @@ from tests.cluster.harness import PATIENCE_S, Cluster, eventually
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.nightly
 def test_a_lease_that_is_kept_alive_outlives_three_leaders(tmp_path: Path) -> None:
     ttl_s = 10.0
 

@@ -111,6 +111,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_examples_work(folder: Path) -> None:
     with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client:
         environment = {
