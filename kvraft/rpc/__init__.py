@@ -36,7 +36,6 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     *_responses              conversion of results to responses
     forwarded_commands       validation of commands that followers forward to the leader
     users                    the user data services
-    devices                  the device protocol
     cells                    routing of reads and streams in a sharded cluster
     renewals                 batching of lease renewals
     log_hash                 hashes for comparing logs between nodes

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 import grpc
@@ -16,6 +17,7 @@ from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
 from bench.processes import resident_bytes
+from kvraft.client import NotFound
 from kvraft.v1 import (
     auth_pb2,
     contact_pb2,
@@ -27,6 +29,7 @@ from kvraft.v1 import (
     session_pb2,
 )
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
+from kvraft.wire.status import from_status
 from tests.cluster.cell_chat import Site, running
 from tests.cluster.cells import Cells
 from tests.cluster.devices import TRANSPORTS, Device, text
@@ -366,6 +369,34 @@ def test_the_policy_applies(site: Site, phone: Connect, tmp_path: Path) -> None:
                 gateway_pb2_grpc.GatewayServiceStub(channel).Multiplex(iter([gateway_pb2.MultiplexRequest()]))
             )
         assert refusal.value.code() is grpc.StatusCode.UNIMPLEMENTED
+
+
+def test_a_gateways_own_credentials_give_its_devices_nothing(site: Site) -> None:
+    """Multiplex is the only RPC that a node accepts without credentials. Even an administrator's stream
+    opens no handle without a token, and executes no call on it."""
+    cell, ann = site.cells[0], site.new_id(0)
+    tls, requests = cell.auth.admin_tls, SimpleQueue[Any]()
+    pem = (Path(each).read_bytes() for each in (tls.ca_file, tls.key_file, tls.cert_file))
+    register = session_pb2.RegisterDeviceRequest(user_id=ann, device_id="phone").SerializeToString()
+    commands = [
+        {"handle": 1, "open": {"hello": {"user_id": ann, "device_id": "phone"}, "may_register": True}},
+        {"handle": 1, "call": {"id": 1, "method": "RegisterDevice", "request": register}},
+    ]
+    requests.put(gateway_pb2.MultiplexRequest(gateway_key=bytes(32), commands=commands))
+    with grpc.secure_channel(cell.endpoints, grpc.ssl_channel_credentials(*pem)) as channel:
+        responses = gateway_pb2_grpc.GatewayServiceStub(channel).Multiplex(
+            iter(requests.get, None),
+            metadata=[("authorization", f"Bearer {cell.admin_token}")],
+            timeout=PATIENCE_S,
+        )
+        try:
+            (event,) = next(each.events for each in responses if each.events)
+        finally:
+            requests.put(None)
+        assert [each for each in responses if each.events] == []
+    assert from_status(event.closed_status).reason.name == "CREDENTIALS_MISSING"
+    with pytest.raises(NotFound):
+        site.admin.sessions.list_devices(ann)
 
 
 def test_a_foreign_page_cannot_connect(site: Site) -> None:
