@@ -11,14 +11,13 @@ from pathlib import Path
 import pytest
 
 from bench.processes import resident_bytes
-from kvraft.client import SyncClient
+from kvraft.client import RefusedError, SyncClient
 from kvraft.local.ports import free_ports
 from kvraft.machine import features
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, until
 from tests.cluster.media_site import MIB, content, files_in, first_request, post, reason_of, refusal, stub_of
-from tests.cluster.test_upgrade import until_known
 
 pytestmark = pytest.mark.slow
 
@@ -197,7 +196,10 @@ def test_feature_level_1_refuses_media(tmp_path: Path) -> None:
         cluster = Cluster(tmp_path, nodes=1)
         cluster.programs[1] = ["version.py", "1"]
         async with cluster:
-            await until_known(cluster, 1, 1)  # before the level is recorded, the error is retryable
+            # The client retries until the node has applied its level; the bare stub would get NO_LEADER.
+            async with cluster.client() as client:
+                with pytest.raises(RefusedError, match="feature level"):
+                    await client.settings.get("ann")
             with stub_of(cluster, 1) as stub:
                 assert refusal(stub.send, [first_request("ann", DATA)]) == "FEATURE_LEVEL"
                 assert (
