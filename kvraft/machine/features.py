@@ -48,3 +48,13 @@ UNREAD_COUNTS = 3
 """Direct conversations store their unread counts and each user's sum, and groups `Thread.messages_from`."""
 BATCHED_PROPOSALS = 3
 """The nodes of all cells serve `ProposeAll`, and a send with foreign rows need not be in a list."""
+MESSAGE_LIFETIME = 3
+"""Deletion, expiry and retention reach every copy of a message, and later edits skip those who left."""
+FAIR_SHARES = 3
+"""Queues and history have `Quotas`, and a device that misses an entry is told to synchronize."""
+CONVERSATION_CONTROLS = 3
+"""Moderation, suspension, admins-only groups, muting, clearing and disappearing messages."""
+PUSH_OWNERSHIP = 3
+"""A push token belongs to one device, and alerts honor read markers and muting."""
+CHANGE_FEED = 3
+"""Changes are recorded for the subscriptions of the back end."""

@@ -27,7 +27,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"9\n\x11\x45xportUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\"N\n\x12\x45xportUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\r\n\x05lines\x18\x02 \x01(\x0c\"b\n\x10\x45raseUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"y\n\x11\x45raseUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x12\n\nerasure_id\x18\x03 \x01(\x04\x12\x14\n\x0cremoved_rows\x18\x04 \x01(\r\"^\n\x11GetErasureRequest\x12\x12\n\nerasure_id\x18\x01 \x01(\x04\x12\x35\n\x11remote_erase_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xb6\x02\n\x12GetErasureResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x61pplied\x18\x02 \x01(\x08\x12\x11\n\tlog_clean\x18\x03 \x01(\x08\x12\x13\n\x0bstate_clean\x18\x04 \x01(\x08\x12.\n\nclean_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x31\n\rbackups_until\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\rmedia_pending\x18\x07 \x01(\x08\x12.\n\nerase_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\nrewrite_id\x18\t \x01(\x04\")\n\x11\x43heckStateRequest\x12\x14\n\x0cmax_findings\x18\x01 \x01(\r\"\xe9\x01\n\x12\x43heckStateResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x37\n\x08\x66indings\x18\x02 \x03(\x0b\x32%.kvraft.v1.CheckStateResponse.Finding\x12\x14\n\x0c\x63hecked_rows\x18\x03 \x01(\x04\x12\x12\n\ntotal_rows\x18\x04 \x01(\x04\x12\x0c\n\x04\x64one\x18\x05 \x01(\x08\x1a\x37\n\x07\x46inding\x12\x0b\n\x03law\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\"\x83\x01\n\x17ListAuditEntriesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x86\x01\n\x18ListAuditEntriesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.AuditEntry\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\xc0\x04\n\nAuditEntry\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x06\x61\x63tion\x18\x03 \x01(\x0e\x32\x1c.kvraft.v1.AuditEntry.Action\x12\x16\n\x0euser_id_sha256\x18\x04 \x01(\x0c\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x11\n\tprincipal\x18\x06 \x01(\t\x12\x0f\n\x07subject\x18\x07 \x01(\t\x12\x17\n\x0fprevious_sha256\x18\x08 \x01(\x0c\"\xe4\x02\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x16\n\x12\x41\x43TION_EXPORT_USER\x10\x01\x12\x15\n\x11\x41\x43TION_ERASE_USER\x10\x02\x12\x16\n\x12\x41\x43TION_ENABLE_AUTH\x10\x03\x12\x17\n\x13\x41\x43TION_DISABLE_AUTH\x10\x04\x12\x16\n\x12\x41\x43TION_UPDATE_ROLE\x10\x05\x12\x16\n\x12\x41\x43TION_DELETE_ROLE\x10\x06\x12\x1b\n\x17\x41\x43TION_UPDATE_PRINCIPAL\x10\x07\x12\x1b\n\x17\x41\x43TION_DELETE_PRINCIPAL\x10\x08\x12\x17\n\x13\x41\x43TION_CREATE_TOKEN\x10\t\x12\x17\n\x13\x41\x43TION_DELETE_TOKEN\x10\n\x12\x18\n\x14\x41\x43TION_UPDATE_ISSUER\x10\x0b\x12\x18\n\x14\x41\x43TION_DELETE_ISSUER\x10\x0c\x12\x12\n\x0e\x41\x43TION_OPERATE\x10\r2\xe8\x03\n\x0c\x41\x64minService\x12\x61\n\nExportUser\x12\x1c.kvraft.v1.ExportUserRequest\x1a\x1d.kvraft.v1.ExportUserResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x01\x30\x01\x12Y\n\tEraseUser\x12\x1b.kvraft.v1.EraseUserRequest\x1a\x1c.kvraft.v1.EraseUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x02\x12V\n\nGetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x12X\n\nCheckState\x12\x1c.kvraft.v1.CheckStateRequest\x1a\x1d.kvraft.v1.CheckStateResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12h\n\x10ListAuditEntries\x12\".kvraft.v1.ListAuditEntriesRequest\x1a#.kvraft.v1.ListAuditEntriesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"^\n\x06Quotas\x12\x1b\n\x13queue_share_percent\x18\x01 \x01(\r\x12\x1a\n\x12user_history_bytes\x18\x02 \x01(\x04\x12\x1b\n\x13group_history_bytes\x18\x03 \x01(\x04\"9\n\x11\x45xportUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\"N\n\x12\x45xportUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\r\n\x05lines\x18\x02 \x01(\x0c\"b\n\x10\x45raseUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"y\n\x11\x45raseUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x12\n\nerasure_id\x18\x03 \x01(\x04\x12\x14\n\x0cremoved_rows\x18\x04 \x01(\r\"^\n\x11GetErasureRequest\x12\x12\n\nerasure_id\x18\x01 \x01(\x04\x12\x35\n\x11remote_erase_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xb6\x02\n\x12GetErasureResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x61pplied\x18\x02 \x01(\x08\x12\x11\n\tlog_clean\x18\x03 \x01(\x08\x12\x13\n\x0bstate_clean\x18\x04 \x01(\x08\x12.\n\nclean_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x31\n\rbackups_until\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\rmedia_pending\x18\x07 \x01(\x08\x12.\n\nerase_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\nrewrite_id\x18\t \x01(\x04\")\n\x11\x43heckStateRequest\x12\x14\n\x0cmax_findings\x18\x01 \x01(\r\"\xe9\x01\n\x12\x43heckStateResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x37\n\x08\x66indings\x18\x02 \x03(\x0b\x32%.kvraft.v1.CheckStateResponse.Finding\x12\x14\n\x0c\x63hecked_rows\x18\x03 \x01(\x04\x12\x12\n\ntotal_rows\x18\x04 \x01(\x04\x12\x0c\n\x04\x64one\x18\x05 \x01(\x08\x1a\x37\n\x07\x46inding\x12\x0b\n\x03law\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\"\x83\x01\n\x17ListAuditEntriesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x86\x01\n\x18ListAuditEntriesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.AuditEntry\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\xc0\x04\n\nAuditEntry\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x06\x61\x63tion\x18\x03 \x01(\x0e\x32\x1c.kvraft.v1.AuditEntry.Action\x12\x16\n\x0euser_id_sha256\x18\x04 \x01(\x0c\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x11\n\tprincipal\x18\x06 \x01(\t\x12\x0f\n\x07subject\x18\x07 \x01(\t\x12\x17\n\x0fprevious_sha256\x18\x08 \x01(\x0c\"\xe4\x02\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x16\n\x12\x41\x43TION_EXPORT_USER\x10\x01\x12\x15\n\x11\x41\x43TION_ERASE_USER\x10\x02\x12\x16\n\x12\x41\x43TION_ENABLE_AUTH\x10\x03\x12\x17\n\x13\x41\x43TION_DISABLE_AUTH\x10\x04\x12\x16\n\x12\x41\x43TION_UPDATE_ROLE\x10\x05\x12\x16\n\x12\x41\x43TION_DELETE_ROLE\x10\x06\x12\x1b\n\x17\x41\x43TION_UPDATE_PRINCIPAL\x10\x07\x12\x1b\n\x17\x41\x43TION_DELETE_PRINCIPAL\x10\x08\x12\x17\n\x13\x41\x43TION_CREATE_TOKEN\x10\t\x12\x17\n\x13\x41\x43TION_DELETE_TOKEN\x10\n\x12\x18\n\x14\x41\x43TION_UPDATE_ISSUER\x10\x0b\x12\x18\n\x14\x41\x43TION_DELETE_ISSUER\x10\x0c\x12\x12\n\x0e\x41\x43TION_OPERATE\x10\r2\xe8\x03\n\x0c\x41\x64minService\x12\x61\n\nExportUser\x12\x1c.kvraft.v1.ExportUserRequest\x1a\x1d.kvraft.v1.ExportUserResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x01\x30\x01\x12Y\n\tEraseUser\x12\x1b.kvraft.v1.EraseUserRequest\x1a\x1c.kvraft.v1.EraseUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x02\x12V\n\nGetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x12X\n\nCheckState\x12\x1c.kvraft.v1.CheckStateRequest\x1a\x1d.kvraft.v1.CheckStateResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12h\n\x10ListAuditEntries\x12\".kvraft.v1.ListAuditEntriesRequest\x1a#.kvraft.v1.ListAuditEntriesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -49,32 +49,34 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ADMINSERVICE'].methods_by_name['CheckState']._serialized_options = b'\220\002\001\252\273\030\004\020\001\030\003'
   _globals['_ADMINSERVICE'].methods_by_name['ListAuditEntries']._loaded_options = None
   _globals['_ADMINSERVICE'].methods_by_name['ListAuditEntries']._serialized_options = b'\220\002\001\252\273\030\004\020\001\030\003'
-  _globals['_EXPORTUSERREQUEST']._serialized_start=120
-  _globals['_EXPORTUSERREQUEST']._serialized_end=177
-  _globals['_EXPORTUSERRESPONSE']._serialized_start=179
-  _globals['_EXPORTUSERRESPONSE']._serialized_end=257
-  _globals['_ERASEUSERREQUEST']._serialized_start=259
-  _globals['_ERASEUSERREQUEST']._serialized_end=357
-  _globals['_ERASEUSERRESPONSE']._serialized_start=359
-  _globals['_ERASEUSERRESPONSE']._serialized_end=480
-  _globals['_GETERASUREREQUEST']._serialized_start=482
-  _globals['_GETERASUREREQUEST']._serialized_end=576
-  _globals['_GETERASURERESPONSE']._serialized_start=579
-  _globals['_GETERASURERESPONSE']._serialized_end=889
-  _globals['_CHECKSTATEREQUEST']._serialized_start=891
-  _globals['_CHECKSTATEREQUEST']._serialized_end=932
-  _globals['_CHECKSTATERESPONSE']._serialized_start=935
-  _globals['_CHECKSTATERESPONSE']._serialized_end=1168
-  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_start=1113
-  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_end=1168
-  _globals['_LISTAUDITENTRIESREQUEST']._serialized_start=1171
-  _globals['_LISTAUDITENTRIESREQUEST']._serialized_end=1302
-  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_start=1305
-  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_end=1439
-  _globals['_AUDITENTRY']._serialized_start=1442
-  _globals['_AUDITENTRY']._serialized_end=2018
-  _globals['_AUDITENTRY_ACTION']._serialized_start=1662
-  _globals['_AUDITENTRY_ACTION']._serialized_end=2018
-  _globals['_ADMINSERVICE']._serialized_start=2021
-  _globals['_ADMINSERVICE']._serialized_end=2509
+  _globals['_QUOTAS']._serialized_start=120
+  _globals['_QUOTAS']._serialized_end=214
+  _globals['_EXPORTUSERREQUEST']._serialized_start=216
+  _globals['_EXPORTUSERREQUEST']._serialized_end=273
+  _globals['_EXPORTUSERRESPONSE']._serialized_start=275
+  _globals['_EXPORTUSERRESPONSE']._serialized_end=353
+  _globals['_ERASEUSERREQUEST']._serialized_start=355
+  _globals['_ERASEUSERREQUEST']._serialized_end=453
+  _globals['_ERASEUSERRESPONSE']._serialized_start=455
+  _globals['_ERASEUSERRESPONSE']._serialized_end=576
+  _globals['_GETERASUREREQUEST']._serialized_start=578
+  _globals['_GETERASUREREQUEST']._serialized_end=672
+  _globals['_GETERASURERESPONSE']._serialized_start=675
+  _globals['_GETERASURERESPONSE']._serialized_end=985
+  _globals['_CHECKSTATEREQUEST']._serialized_start=987
+  _globals['_CHECKSTATEREQUEST']._serialized_end=1028
+  _globals['_CHECKSTATERESPONSE']._serialized_start=1031
+  _globals['_CHECKSTATERESPONSE']._serialized_end=1264
+  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_start=1209
+  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_end=1264
+  _globals['_LISTAUDITENTRIESREQUEST']._serialized_start=1267
+  _globals['_LISTAUDITENTRIESREQUEST']._serialized_end=1398
+  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_start=1401
+  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_end=1535
+  _globals['_AUDITENTRY']._serialized_start=1538
+  _globals['_AUDITENTRY']._serialized_end=2114
+  _globals['_AUDITENTRY_ACTION']._serialized_start=1758
+  _globals['_AUDITENTRY_ACTION']._serialized_end=2114
+  _globals['_ADMINSERVICE']._serialized_start=2117
+  _globals['_ADMINSERVICE']._serialized_end=2605
 # @@protoc_insertion_point(module_scope)

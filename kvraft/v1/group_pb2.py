@@ -22,13 +22,14 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
 from google.protobuf import field_mask_pb2 as google_dot_protobuf_dot_field__mask__pb2
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xed\x01\n\x05Group\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\r\n\x05title\x18\x02 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x14\n\x0cmember_count\x18\x04 \x01(\r\x12/\n\x0b\x63reate_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04\x65tag\x18\x06 \x01(\t\x12\x14\n\x0cmod_revision\x18\x07 \x01(\x04\x12\x19\n\x11membership_events\x18\x08 \x01(\x08\x12/\n\x11history_retention\x18\t \x01(\x0b\x32\x14.kvraft.v1.Retention\"Y\n\x0bGroupMember\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\"\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x15\n\rjoin_revision\x18\x03 \x01(\x04\"\x85\x01\n\x12\x43reateGroupRequest\x12\x1f\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Group\x12\x10\n\x08owner_id\x18\x02 \x01(\t\x12\x12\n\nmember_ids\x18\x03 \x03(\t\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x13\x43reateGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"f\n\x0fGetGroupRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"^\n\x10GetGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"\xb6\x01\n\x12UpdateGroupRequest\x12\x1f\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Group\x12/\n\x0bupdate_mask\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12\x0c\n\x04\x65tag\x18\x03 \x01(\t\x12\x16\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x13UpdateGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"|\n\x12\x44\x65leteGroupRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x12\n\x04\x65tag\x18\x02 \x01(\tB\x04\xb0\xbb\x18\x14\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"Q\n\x13\x44\x65leteGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"~\n\x16\x41\x64\x64GroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"t\n\x17\x41\x64\x64GroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\r\n\x05\x61\x64\x64\x65\x64\x18\x02 \x01(\r\x12\x1f\n\x05group\x18\x03 \x01(\x0b\x32\x10.kvraft.v1.Group\"\x81\x01\n\x19RemoveGroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"X\n\x1aRemoveGroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07removed\x18\x02 \x01(\r\"\xa4\x01\n\x19SetGroupMemberRoleRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x0f\n\x07user_id\x18\x02 \x01(\t\x12\"\n\x04role\x18\x03 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x16\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"G\n\x1aSetGroupMemberRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\x95\x01\n\x17ListGroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x87\x01\n\x18ListGroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07members\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.GroupMember\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\x92\x01\n\x15ListUserGroupsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x88\x02\n\x16ListUserGroupsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12;\n\x06groups\x18\x02 \x03(\x0b\x32+.kvraft.v1.ListUserGroupsResponse.UserGroup\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x1am\n\tUserGroup\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\"\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x15\n\rjoin_revision\x18\x03 \x01(\x04\x12\x13\n\x0bunavailable\x18\x04 \x01(\x08*j\n\tGroupRole\x12\x1a\n\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n\x10GROUP_ROLE_OWNER\x10\x03\x32\x8f\x08\n\x0cGroupService\x12p\n\x0b\x43reateGroup\x12\x1d.kvraft.v1.CreateGroupRequest\x1a\x1e.kvraft.v1.CreateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x01\x32\x08owner_id\x12X\n\x08GetGroup\x12\x1a.kvraft.v1.GetGroupRequest\x1a\x1b.kvraft.v1.GetGroupResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12p\n\x0bUpdateGroup\x12\x1d.kvraft.v1.UpdateGroupRequest\x1a\x1e.kvraft.v1.UpdateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12j\n\x0b\x44\x65leteGroup\x12\x1d.kvraft.v1.DeleteGroupRequest\x1a\x1e.kvraft.v1.DeleteGroupResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12v\n\x0f\x41\x64\x64GroupMembers\x12!.kvraft.v1.AddGroupMembersRequest\x1a\".kvraft.v1.AddGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12\x7f\n\x12RemoveGroupMembers\x12$.kvraft.v1.RemoveGroupMembersRequest\x1a%.kvraft.v1.RemoveGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12\x7f\n\x12SetGroupMemberRole\x12$.kvraft.v1.SetGroupMemberRoleRequest\x1a%.kvraft.v1.SetGroupMemberRoleResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12p\n\x10ListGroupMembers\x12\".kvraft.v1.ListGroupMembersRequest\x1a#.kvraft.v1.ListGroupMembersResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12i\n\x0eListUserGroups\x12 .kvraft.v1.ListUserGroupsRequest\x1a!.kvraft.v1.ListUserGroupsResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xb6\x02\n\x05Group\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\r\n\x05title\x18\x02 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x14\n\x0cmember_count\x18\x04 \x01(\r\x12/\n\x0b\x63reate_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04\x65tag\x18\x06 \x01(\t\x12\x14\n\x0cmod_revision\x18\x07 \x01(\x04\x12\x19\n\x11membership_events\x18\x08 \x01(\x08\x12/\n\x11history_retention\x18\t \x01(\x0b\x32\x14.kvraft.v1.Retention\x12\x13\n\x0b\x61\x64mins_only\x18\n \x01(\x08\x12\x32\n\x0f\x64isappear_after\x18\x0b \x01(\x0b\x32\x19.google.protobuf.Duration\"Y\n\x0bGroupMember\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\"\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x15\n\rjoin_revision\x18\x03 \x01(\x04\"\x85\x01\n\x12\x43reateGroupRequest\x12\x1f\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Group\x12\x10\n\x08owner_id\x18\x02 \x01(\t\x12\x12\n\nmember_ids\x18\x03 \x03(\t\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x13\x43reateGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"f\n\x0fGetGroupRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"^\n\x10GetGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"\xb6\x01\n\x12UpdateGroupRequest\x12\x1f\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Group\x12/\n\x0bupdate_mask\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12\x0c\n\x04\x65tag\x18\x03 \x01(\t\x12\x16\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x13UpdateGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"|\n\x12\x44\x65leteGroupRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x12\n\x04\x65tag\x18\x02 \x01(\tB\x04\xb0\xbb\x18\x14\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"Q\n\x13\x44\x65leteGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"~\n\x16\x41\x64\x64GroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"t\n\x17\x41\x64\x64GroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\r\n\x05\x61\x64\x64\x65\x64\x18\x02 \x01(\r\x12\x1f\n\x05group\x18\x03 \x01(\x0b\x32\x10.kvraft.v1.Group\"\x81\x01\n\x19RemoveGroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"X\n\x1aRemoveGroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07removed\x18\x02 \x01(\r\"\xa4\x01\n\x19SetGroupMemberRoleRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x0f\n\x07user_id\x18\x02 \x01(\t\x12\"\n\x04role\x18\x03 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x16\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"G\n\x1aSetGroupMemberRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\x95\x01\n\x17ListGroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x87\x01\n\x18ListGroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07members\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.GroupMember\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\x92\x01\n\x15ListUserGroupsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x88\x02\n\x16ListUserGroupsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12;\n\x06groups\x18\x02 \x03(\x0b\x32+.kvraft.v1.ListUserGroupsResponse.UserGroup\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x1am\n\tUserGroup\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\"\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x15\n\rjoin_revision\x18\x03 \x01(\x04\x12\x13\n\x0bunavailable\x18\x04 \x01(\x08*j\n\tGroupRole\x12\x1a\n\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n\x10GROUP_ROLE_OWNER\x10\x03\x32\x8f\x08\n\x0cGroupService\x12p\n\x0b\x43reateGroup\x12\x1d.kvraft.v1.CreateGroupRequest\x1a\x1e.kvraft.v1.CreateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x01\x32\x08owner_id\x12X\n\x08GetGroup\x12\x1a.kvraft.v1.GetGroupRequest\x1a\x1b.kvraft.v1.GetGroupResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12p\n\x0bUpdateGroup\x12\x1d.kvraft.v1.UpdateGroupRequest\x1a\x1e.kvraft.v1.UpdateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12j\n\x0b\x44\x65leteGroup\x12\x1d.kvraft.v1.DeleteGroupRequest\x1a\x1e.kvraft.v1.DeleteGroupResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12v\n\x0f\x41\x64\x64GroupMembers\x12!.kvraft.v1.AddGroupMembersRequest\x1a\".kvraft.v1.AddGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12\x7f\n\x12RemoveGroupMembers\x12$.kvraft.v1.RemoveGroupMembersRequest\x1a%.kvraft.v1.RemoveGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12\x7f\n\x12SetGroupMemberRole\x12$.kvraft.v1.SetGroupMemberRoleRequest\x1a%.kvraft.v1.SetGroupMemberRoleResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12p\n\x10ListGroupMembers\x12\".kvraft.v1.ListGroupMembersRequest\x1a#.kvraft.v1.ListGroupMembersResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12i\n\x0eListUserGroups\x12 .kvraft.v1.ListUserGroupsRequest\x1a!.kvraft.v1.ListUserGroupsResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -66,50 +67,50 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GROUPSERVICE'].methods_by_name['ListGroupMembers']._serialized_options = b'\220\002\001\252\273\030\014\n\010group_id\030\001'
   _globals['_GROUPSERVICE'].methods_by_name['ListUserGroups']._loaded_options = None
   _globals['_GROUPSERVICE'].methods_by_name['ListUserGroups']._serialized_options = b'\220\002\001\252\273\030\013\n\007user_id\030\001'
-  _globals['_GROUPROLE']._serialized_start=2827
-  _globals['_GROUPROLE']._serialized_end=2933
-  _globals['_GROUP']._serialized_start=155
-  _globals['_GROUP']._serialized_end=392
-  _globals['_GROUPMEMBER']._serialized_start=394
-  _globals['_GROUPMEMBER']._serialized_end=483
-  _globals['_CREATEGROUPREQUEST']._serialized_start=486
-  _globals['_CREATEGROUPREQUEST']._serialized_end=619
-  _globals['_CREATEGROUPRESPONSE']._serialized_start=621
-  _globals['_CREATEGROUPRESPONSE']._serialized_end=718
-  _globals['_GETGROUPREQUEST']._serialized_start=720
-  _globals['_GETGROUPREQUEST']._serialized_end=822
-  _globals['_GETGROUPRESPONSE']._serialized_start=824
-  _globals['_GETGROUPRESPONSE']._serialized_end=918
-  _globals['_UPDATEGROUPREQUEST']._serialized_start=921
-  _globals['_UPDATEGROUPREQUEST']._serialized_end=1103
-  _globals['_UPDATEGROUPRESPONSE']._serialized_start=1105
-  _globals['_UPDATEGROUPRESPONSE']._serialized_end=1202
-  _globals['_DELETEGROUPREQUEST']._serialized_start=1204
-  _globals['_DELETEGROUPREQUEST']._serialized_end=1328
-  _globals['_DELETEGROUPRESPONSE']._serialized_start=1330
-  _globals['_DELETEGROUPRESPONSE']._serialized_end=1411
-  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_start=1413
-  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_end=1539
-  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_start=1541
-  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_end=1657
-  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_start=1660
-  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_end=1789
-  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_start=1791
-  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_end=1879
-  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_start=1882
-  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_end=2046
-  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_start=2048
-  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_end=2119
-  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_start=2122
-  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_end=2271
-  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_start=2274
-  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_end=2409
-  _globals['_LISTUSERGROUPSREQUEST']._serialized_start=2412
-  _globals['_LISTUSERGROUPSREQUEST']._serialized_end=2558
-  _globals['_LISTUSERGROUPSRESPONSE']._serialized_start=2561
-  _globals['_LISTUSERGROUPSRESPONSE']._serialized_end=2825
-  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_start=2716
-  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_end=2825
-  _globals['_GROUPSERVICE']._serialized_start=2936
-  _globals['_GROUPSERVICE']._serialized_end=3975
+  _globals['_GROUPROLE']._serialized_start=2932
+  _globals['_GROUPROLE']._serialized_end=3038
+  _globals['_GROUP']._serialized_start=187
+  _globals['_GROUP']._serialized_end=497
+  _globals['_GROUPMEMBER']._serialized_start=499
+  _globals['_GROUPMEMBER']._serialized_end=588
+  _globals['_CREATEGROUPREQUEST']._serialized_start=591
+  _globals['_CREATEGROUPREQUEST']._serialized_end=724
+  _globals['_CREATEGROUPRESPONSE']._serialized_start=726
+  _globals['_CREATEGROUPRESPONSE']._serialized_end=823
+  _globals['_GETGROUPREQUEST']._serialized_start=825
+  _globals['_GETGROUPREQUEST']._serialized_end=927
+  _globals['_GETGROUPRESPONSE']._serialized_start=929
+  _globals['_GETGROUPRESPONSE']._serialized_end=1023
+  _globals['_UPDATEGROUPREQUEST']._serialized_start=1026
+  _globals['_UPDATEGROUPREQUEST']._serialized_end=1208
+  _globals['_UPDATEGROUPRESPONSE']._serialized_start=1210
+  _globals['_UPDATEGROUPRESPONSE']._serialized_end=1307
+  _globals['_DELETEGROUPREQUEST']._serialized_start=1309
+  _globals['_DELETEGROUPREQUEST']._serialized_end=1433
+  _globals['_DELETEGROUPRESPONSE']._serialized_start=1435
+  _globals['_DELETEGROUPRESPONSE']._serialized_end=1516
+  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_start=1518
+  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_end=1644
+  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_start=1646
+  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_end=1762
+  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_start=1765
+  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_end=1894
+  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_start=1896
+  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_end=1984
+  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_start=1987
+  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_end=2151
+  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_start=2153
+  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_end=2224
+  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_start=2227
+  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_end=2376
+  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_start=2379
+  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_end=2514
+  _globals['_LISTUSERGROUPSREQUEST']._serialized_start=2517
+  _globals['_LISTUSERGROUPSREQUEST']._serialized_end=2663
+  _globals['_LISTUSERGROUPSRESPONSE']._serialized_start=2666
+  _globals['_LISTUSERGROUPSRESPONSE']._serialized_end=2930
+  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_start=2821
+  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_end=2930
+  _globals['_GROUPSERVICE']._serialized_start=3041
+  _globals['_GROUPSERVICE']._serialized_end=4080
 # @@protoc_insertion_point(module_scope)

@@ -1,5 +1,6 @@
 import datetime
 
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import field_mask_pb2 as _field_mask_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
@@ -25,7 +26,7 @@ GROUP_ROLE_ADMIN: GroupRole
 GROUP_ROLE_OWNER: GroupRole
 
 class Group(_message.Message):
-    __slots__ = ("group_id", "title", "data", "member_count", "create_time", "etag", "mod_revision", "membership_events", "history_retention")
+    __slots__ = ("group_id", "title", "data", "member_count", "create_time", "etag", "mod_revision", "membership_events", "history_retention", "admins_only", "disappear_after")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TITLE_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +36,8 @@ class Group(_message.Message):
     MOD_REVISION_FIELD_NUMBER: _ClassVar[int]
     MEMBERSHIP_EVENTS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_RETENTION_FIELD_NUMBER: _ClassVar[int]
+    ADMINS_ONLY_FIELD_NUMBER: _ClassVar[int]
+    DISAPPEAR_AFTER_FIELD_NUMBER: _ClassVar[int]
     group_id: str
     title: str
     data: bytes
@@ -44,7 +47,9 @@ class Group(_message.Message):
     mod_revision: int
     membership_events: bool
     history_retention: _common_pb2.Retention
-    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ..., membership_events: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ...) -> None: ...
+    admins_only: bool
+    disappear_after: _duration_pb2.Duration
+    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ..., membership_events: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ..., admins_only: _Optional[bool] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class GroupMember(_message.Message):
     __slots__ = ("user_id", "role", "join_revision")

@@ -13,6 +13,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 from kvraft.v1.message_pb2 import MediaRef as MediaRef
 from kvraft.v1.message_pb2 import Message as Message
 from kvraft.v1.message_pb2 import MessageEvent as MessageEvent
+from kvraft.v1.message_pb2 import ConversationSettings as ConversationSettings
 from kvraft.v1.message_pb2 import DevicePayload as DevicePayload
 from kvraft.v1.message_pb2 import Receipt as Receipt
 from kvraft.v1.message_pb2 import DeviceResult as DeviceResult

@@ -101,7 +101,7 @@ class MediaRef(_message.Message):
     def __init__(self, uri: _Optional[str] = ..., size_bytes: _Optional[int] = ..., mime_type: _Optional[str] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time")
+    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time", "disappear_time")
     MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -115,6 +115,7 @@ class Message(_message.Message):
     REQUEST_RECEIPT_FIELD_NUMBER: _ClassVar[int]
     EVENT_FIELD_NUMBER: _ClassVar[int]
     EDIT_TIME_FIELD_NUMBER: _ClassVar[int]
+    DISAPPEAR_TIME_FIELD_NUMBER: _ClassVar[int]
     message_id: str
     sender_id: str
     sender_device_id: str
@@ -128,10 +129,32 @@ class Message(_message.Message):
     request_receipt: bool
     event: MessageEvent
     edit_time: _timestamp_pb2.Timestamp
-    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    disappear_time: _timestamp_pb2.Timestamp
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class MessageEvent(_message.Message):
-    __slots__ = ("edited", "deleted", "read", "membership")
+    __slots__ = ("edited", "deleted", "read", "membership", "synchronize", "group_update", "settings", "cleared")
+    class Synchronize(_message.Message):
+        __slots__ = ("peer_id", "group_id", "after_revision")
+        PEER_ID_FIELD_NUMBER: _ClassVar[int]
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
+        peer_id: str
+        group_id: str
+        after_revision: int
+        def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., after_revision: _Optional[int] = ...) -> None: ...
+    class GroupUpdate(_message.Message):
+        __slots__ = ("fields", "title")
+        FIELDS_FIELD_NUMBER: _ClassVar[int]
+        TITLE_FIELD_NUMBER: _ClassVar[int]
+        fields: _containers.RepeatedScalarFieldContainer[str]
+        title: str
+        def __init__(self, fields: _Optional[_Iterable[str]] = ..., title: _Optional[str] = ...) -> None: ...
+    class Cleared(_message.Message):
+        __slots__ = ("through_revision",)
+        THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+        through_revision: int
+        def __init__(self, through_revision: _Optional[int] = ...) -> None: ...
     class Target(_message.Message):
         __slots__ = ("message_id", "revision")
         MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -169,11 +192,27 @@ class MessageEvent(_message.Message):
     DELETED_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
     MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
+    SYNCHRONIZE_FIELD_NUMBER: _ClassVar[int]
+    GROUP_UPDATE_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    CLEARED_FIELD_NUMBER: _ClassVar[int]
     edited: MessageEvent.Target
     deleted: MessageEvent.Target
     read: MessageEvent.Read
     membership: MessageEvent.Membership
-    def __init__(self, edited: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., deleted: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., read: _Optional[_Union[MessageEvent.Read, _Mapping]] = ..., membership: _Optional[_Union[MessageEvent.Membership, _Mapping]] = ...) -> None: ...
+    synchronize: MessageEvent.Synchronize
+    group_update: MessageEvent.GroupUpdate
+    settings: ConversationSettings
+    cleared: MessageEvent.Cleared
+    def __init__(self, edited: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., deleted: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., read: _Optional[_Union[MessageEvent.Read, _Mapping]] = ..., membership: _Optional[_Union[MessageEvent.Membership, _Mapping]] = ..., synchronize: _Optional[_Union[MessageEvent.Synchronize, _Mapping]] = ..., group_update: _Optional[_Union[MessageEvent.GroupUpdate, _Mapping]] = ..., settings: _Optional[_Union[ConversationSettings, _Mapping]] = ..., cleared: _Optional[_Union[MessageEvent.Cleared, _Mapping]] = ...) -> None: ...
+
+class ConversationSettings(_message.Message):
+    __slots__ = ("mute_until", "disappear_after")
+    MUTE_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    DISAPPEAR_AFTER_FIELD_NUMBER: _ClassVar[int]
+    mute_until: _timestamp_pb2.Timestamp
+    disappear_after: _duration_pb2.Duration
+    def __init__(self, mute_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class DevicePayload(_message.Message):
     __slots__ = ("user_id", "device_id", "payload")
@@ -478,7 +517,7 @@ class ReceiveEvent(_message.Message):
     def __init__(self, attachment_id: _Optional[int] = ..., attached: _Optional[_Union[ReceiveEvent.Attached, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., ack_confirmed: _Optional[_Union[ReceiveEvent.AckConfirmed, _Mapping]] = ..., queue_empty: _Optional[_Union[ReceiveEvent.QueueEmpty, _Mapping]] = ..., closed: _Optional[_Union[ReceiveEvent.Closed, _Mapping]] = ..., command_refused: _Optional[_Union[ReceiveEvent.CommandRefused, _Mapping]] = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("seq", "message", "accept_time", "revision", "attempt", "redelivered", "expire_time", "unread")
+    __slots__ = ("seq", "message", "accept_time", "revision", "attempt", "redelivered", "expire_time", "unread", "ephemeral")
     SEQ_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     ACCEPT_TIME_FIELD_NUMBER: _ClassVar[int]
@@ -487,6 +526,7 @@ class Delivery(_message.Message):
     REDELIVERED_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     UNREAD_FIELD_NUMBER: _ClassVar[int]
+    EPHEMERAL_FIELD_NUMBER: _ClassVar[int]
     seq: int
     message: Message
     accept_time: _timestamp_pb2.Timestamp
@@ -495,7 +535,8 @@ class Delivery(_message.Message):
     redelivered: bool
     expire_time: _timestamp_pb2.Timestamp
     unread: Unread
-    def __init__(self, seq: _Optional[int] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., revision: _Optional[int] = ..., attempt: _Optional[int] = ..., redelivered: _Optional[bool] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., unread: _Optional[_Union[Unread, _Mapping]] = ...) -> None: ...
+    ephemeral: bool
+    def __init__(self, seq: _Optional[int] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., revision: _Optional[int] = ..., attempt: _Optional[int] = ..., redelivered: _Optional[bool] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., unread: _Optional[_Union[Unread, _Mapping]] = ..., ephemeral: _Optional[bool] = ...) -> None: ...
 
 class Unread(_message.Message):
     __slots__ = ("count", "read_revision")

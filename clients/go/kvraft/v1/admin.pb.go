@@ -120,7 +120,73 @@ func (x AuditEntry_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEntry_Action.Descriptor instead.
 func (AuditEntry_Action) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{10, 0}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{11, 0}
+}
+
+// The cluster's limits on what users can store for one another. 0 disables a limit. A new cluster
+// starts with the defaults, and one that is upgraded from feature level 2 with none.
+type Quotas struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The part of a queue that one sender or group can use, as a percentage of the room that all others
+	// leave, 1 to 100 (default 25).
+	QueueSharePercent uint32 `protobuf:"varint,1,opt,name=queue_share_percent,json=queueSharePercent,proto3" json:"queue_share_percent,omitempty"`
+	// Bytes of direct history per user (default 64 MiB).
+	UserHistoryBytes uint64 `protobuf:"varint,2,opt,name=user_history_bytes,json=userHistoryBytes,proto3" json:"user_history_bytes,omitempty"`
+	// Bytes of history per group (default 64 MiB).
+	GroupHistoryBytes uint64 `protobuf:"varint,3,opt,name=group_history_bytes,json=groupHistoryBytes,proto3" json:"group_history_bytes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Quotas) Reset() {
+	*x = Quotas{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quotas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quotas) ProtoMessage() {}
+
+func (x *Quotas) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quotas.ProtoReflect.Descriptor instead.
+func (*Quotas) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Quotas) GetQueueSharePercent() uint32 {
+	if x != nil {
+		return x.QueueSharePercent
+	}
+	return 0
+}
+
+func (x *Quotas) GetUserHistoryBytes() uint64 {
+	if x != nil {
+		return x.UserHistoryBytes
+	}
+	return 0
+}
+
+func (x *Quotas) GetGroupHistoryBytes() uint64 {
+	if x != nil {
+		return x.GroupHistoryBytes
+	}
+	return 0
 }
 
 // Request for ExportUser.
@@ -136,7 +202,7 @@ type ExportUserRequest struct {
 
 func (x *ExportUserRequest) Reset() {
 	*x = ExportUserRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[0]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -148,7 +214,7 @@ func (x *ExportUserRequest) String() string {
 func (*ExportUserRequest) ProtoMessage() {}
 
 func (x *ExportUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[0]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -161,7 +227,7 @@ func (x *ExportUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportUserRequest.ProtoReflect.Descriptor instead.
 func (*ExportUserRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ExportUserRequest) GetUserId() string {
@@ -192,7 +258,7 @@ type ExportUserResponse struct {
 
 func (x *ExportUserResponse) Reset() {
 	*x = ExportUserResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[1]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +270,7 @@ func (x *ExportUserResponse) String() string {
 func (*ExportUserResponse) ProtoMessage() {}
 
 func (x *ExportUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[1]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +283,7 @@ func (x *ExportUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportUserResponse.ProtoReflect.Descriptor instead.
 func (*ExportUserResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ExportUserResponse) GetHeader() *ResponseHeader {
@@ -249,7 +315,7 @@ type EraseUserRequest struct {
 
 func (x *EraseUserRequest) Reset() {
 	*x = EraseUserRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[2]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -261,7 +327,7 @@ func (x *EraseUserRequest) String() string {
 func (*EraseUserRequest) ProtoMessage() {}
 
 func (x *EraseUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[2]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -274,7 +340,7 @@ func (x *EraseUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseUserRequest.ProtoReflect.Descriptor instead.
 func (*EraseUserRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EraseUserRequest) GetUserId() string {
@@ -315,7 +381,7 @@ type EraseUserResponse struct {
 
 func (x *EraseUserResponse) Reset() {
 	*x = EraseUserResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[3]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -327,7 +393,7 @@ func (x *EraseUserResponse) String() string {
 func (*EraseUserResponse) ProtoMessage() {}
 
 func (x *EraseUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[3]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -340,7 +406,7 @@ func (x *EraseUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseUserResponse.ProtoReflect.Descriptor instead.
 func (*EraseUserResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EraseUserResponse) GetHeader() *ResponseHeader {
@@ -385,7 +451,7 @@ type GetErasureRequest struct {
 
 func (x *GetErasureRequest) Reset() {
 	*x = GetErasureRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[4]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -397,7 +463,7 @@ func (x *GetErasureRequest) String() string {
 func (*GetErasureRequest) ProtoMessage() {}
 
 func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[4]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -410,7 +476,7 @@ func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureRequest.ProtoReflect.Descriptor instead.
 func (*GetErasureRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetErasureRequest) GetErasureId() uint64 {
@@ -458,7 +524,7 @@ type GetErasureResponse struct {
 
 func (x *GetErasureResponse) Reset() {
 	*x = GetErasureResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -470,7 +536,7 @@ func (x *GetErasureResponse) String() string {
 func (*GetErasureResponse) ProtoMessage() {}
 
 func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -483,7 +549,7 @@ func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureResponse.ProtoReflect.Descriptor instead.
 func (*GetErasureResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetErasureResponse) GetHeader() *ResponseHeader {
@@ -560,7 +626,7 @@ type CheckStateRequest struct {
 
 func (x *CheckStateRequest) Reset() {
 	*x = CheckStateRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +638,7 @@ func (x *CheckStateRequest) String() string {
 func (*CheckStateRequest) ProtoMessage() {}
 
 func (x *CheckStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +651,7 @@ func (x *CheckStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateRequest.ProtoReflect.Descriptor instead.
 func (*CheckStateRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CheckStateRequest) GetMaxFindings() uint32 {
@@ -614,7 +680,7 @@ type CheckStateResponse struct {
 
 func (x *CheckStateResponse) Reset() {
 	*x = CheckStateResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -626,7 +692,7 @@ func (x *CheckStateResponse) String() string {
 func (*CheckStateResponse) ProtoMessage() {}
 
 func (x *CheckStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +705,7 @@ func (x *CheckStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateResponse.ProtoReflect.Descriptor instead.
 func (*CheckStateResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CheckStateResponse) GetHeader() *ResponseHeader {
@@ -694,7 +760,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +772,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +785,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() uint32 {
@@ -765,7 +831,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +843,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +856,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListAuditEntriesResponse) GetHeader() *ResponseHeader {
@@ -840,7 +906,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +918,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +931,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AuditEntry) GetRevision() uint64 {
@@ -940,7 +1006,7 @@ type CheckStateResponse_Finding struct {
 
 func (x *CheckStateResponse_Finding) Reset() {
 	*x = CheckStateResponse_Finding{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1018,7 @@ func (x *CheckStateResponse_Finding) String() string {
 func (*CheckStateResponse_Finding) ProtoMessage() {}
 
 func (x *CheckStateResponse_Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1031,7 @@ func (x *CheckStateResponse_Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateResponse_Finding.ProtoReflect.Descriptor instead.
 func (*CheckStateResponse_Finding) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{7, 0}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{8, 0}
 }
 
 func (x *CheckStateResponse_Finding) GetLaw() string {
@@ -993,7 +1059,11 @@ var File_kvraft_v1_admin_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"G\n" +
+	"\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x96\x01\n" +
+	"\x06Quotas\x12.\n" +
+	"\x13queue_share_percent\x18\x01 \x01(\rR\x11queueSharePercent\x12,\n" +
+	"\x12user_history_bytes\x18\x02 \x01(\x04R\x10userHistoryBytes\x12.\n" +
+	"\x13group_history_bytes\x18\x03 \x01(\x04R\x11groupHistoryBytes\"G\n" +
 	"\x11ExportUserRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"]\n" +
@@ -1104,52 +1174,53 @@ func file_kvraft_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_kvraft_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_kvraft_v1_admin_proto_goTypes = []any{
 	(AuditEntry_Action)(0),             // 0: kvraft.v1.AuditEntry.Action
-	(*ExportUserRequest)(nil),          // 1: kvraft.v1.ExportUserRequest
-	(*ExportUserResponse)(nil),         // 2: kvraft.v1.ExportUserResponse
-	(*EraseUserRequest)(nil),           // 3: kvraft.v1.EraseUserRequest
-	(*EraseUserResponse)(nil),          // 4: kvraft.v1.EraseUserResponse
-	(*GetErasureRequest)(nil),          // 5: kvraft.v1.GetErasureRequest
-	(*GetErasureResponse)(nil),         // 6: kvraft.v1.GetErasureResponse
-	(*CheckStateRequest)(nil),          // 7: kvraft.v1.CheckStateRequest
-	(*CheckStateResponse)(nil),         // 8: kvraft.v1.CheckStateResponse
-	(*ListAuditEntriesRequest)(nil),    // 9: kvraft.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),   // 10: kvraft.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                 // 11: kvraft.v1.AuditEntry
-	(*CheckStateResponse_Finding)(nil), // 12: kvraft.v1.CheckStateResponse.Finding
-	(*ResponseHeader)(nil),             // 13: kvraft.v1.ResponseHeader
-	(*RequestId)(nil),                  // 14: kvraft.v1.RequestId
-	(*timestamppb.Timestamp)(nil),      // 15: google.protobuf.Timestamp
-	(Consistency)(0),                   // 16: kvraft.v1.Consistency
+	(*Quotas)(nil),                     // 1: kvraft.v1.Quotas
+	(*ExportUserRequest)(nil),          // 2: kvraft.v1.ExportUserRequest
+	(*ExportUserResponse)(nil),         // 3: kvraft.v1.ExportUserResponse
+	(*EraseUserRequest)(nil),           // 4: kvraft.v1.EraseUserRequest
+	(*EraseUserResponse)(nil),          // 5: kvraft.v1.EraseUserResponse
+	(*GetErasureRequest)(nil),          // 6: kvraft.v1.GetErasureRequest
+	(*GetErasureResponse)(nil),         // 7: kvraft.v1.GetErasureResponse
+	(*CheckStateRequest)(nil),          // 8: kvraft.v1.CheckStateRequest
+	(*CheckStateResponse)(nil),         // 9: kvraft.v1.CheckStateResponse
+	(*ListAuditEntriesRequest)(nil),    // 10: kvraft.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),   // 11: kvraft.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                 // 12: kvraft.v1.AuditEntry
+	(*CheckStateResponse_Finding)(nil), // 13: kvraft.v1.CheckStateResponse.Finding
+	(*ResponseHeader)(nil),             // 14: kvraft.v1.ResponseHeader
+	(*RequestId)(nil),                  // 15: kvraft.v1.RequestId
+	(*timestamppb.Timestamp)(nil),      // 16: google.protobuf.Timestamp
+	(Consistency)(0),                   // 17: kvraft.v1.Consistency
 }
 var file_kvraft_v1_admin_proto_depIdxs = []int32{
-	13, // 0: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	14, // 1: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	13, // 2: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	15, // 3: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
-	13, // 4: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
-	15, // 5: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
-	15, // 6: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
-	15, // 7: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
-	13, // 8: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	12, // 9: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
-	16, // 10: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
-	13, // 11: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	11, // 12: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
-	15, // 13: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	14, // 0: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	15, // 1: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	14, // 2: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	16, // 3: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
+	14, // 4: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
+	16, // 5: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
+	16, // 6: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
+	16, // 7: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
+	14, // 8: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	13, // 9: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
+	17, // 10: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
+	14, // 11: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 12: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
+	16, // 13: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
 	0,  // 14: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
-	1,  // 15: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
-	3,  // 16: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
-	5,  // 17: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
-	7,  // 18: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
-	9,  // 19: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
-	2,  // 20: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
-	4,  // 21: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
-	6,  // 22: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
-	8,  // 23: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
-	10, // 24: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
+	2,  // 15: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
+	4,  // 16: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
+	6,  // 17: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
+	8,  // 18: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
+	10, // 19: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
+	3,  // 20: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
+	5,  // 21: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
+	7,  // 22: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
+	9,  // 23: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
+	11, // 24: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
 	20, // [20:25] is the sub-list for method output_type
 	15, // [15:20] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
@@ -1170,7 +1241,7 @@ func file_kvraft_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_admin_proto_rawDesc), len(file_kvraft_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

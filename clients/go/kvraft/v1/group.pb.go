@@ -14,6 +14,7 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
@@ -107,8 +108,14 @@ type Group struct {
 	MembershipEvents bool `protobuf:"varint,8,opt,name=membership_events,json=membershipEvents,proto3" json:"membership_events,omitempty"`
 	// Retention of the group's history. Needs feature level 2.
 	HistoryRetention *Retention `protobuf:"bytes,9,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Whether only admins and owners can send and edit messages. Others receive PERMISSION_DENIED with
+	// reason NOT_ADMIN. Needs feature level 3.
+	AdminsOnly bool `protobuf:"varint,10,opt,name=admins_only,json=adminsOnly,proto3" json:"admins_only,omitempty"`
+	// How long new messages exist, 1 s to 366 days. Unset if they do not disappear. Needs feature
+	// level 3.
+	DisappearAfter *durationpb.Duration `protobuf:"bytes,11,opt,name=disappear_after,json=disappearAfter,proto3" json:"disappear_after,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Group) Reset() {
@@ -200,6 +207,20 @@ func (x *Group) GetMembershipEvents() bool {
 func (x *Group) GetHistoryRetention() *Retention {
 	if x != nil {
 		return x.HistoryRetention
+	}
+	return nil
+}
+
+func (x *Group) GetAdminsOnly() bool {
+	if x != nil {
+		return x.AdminsOnly
+	}
+	return false
+}
+
+func (x *Group) GetDisappearAfter() *durationpb.Duration {
+	if x != nil {
+		return x.DisappearAfter
 	}
 	return nil
 }
@@ -521,8 +542,8 @@ type UpdateGroupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// New group data. Output-only fields are ignored.
 	Group *Group `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	// Fields to update: `title`, `data`, `membership_events` or `history_retention` (default: `title`
-	// and `data`).
+	// Fields to update: `title`, `data`, `membership_events`, `history_retention`, `admins_only` or
+	// `disappear_after` (default: `title` and `data`).
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Optional precondition: the group's current etag. A mismatch returns ABORTED with reason
 	// ETAG_MISMATCH.
@@ -1546,7 +1567,7 @@ var File_kvraft_v1_group_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xd3\x02\n" +
+	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xb8\x03\n" +
 	"\x05Group\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x12\x12\n" +
@@ -1557,7 +1578,11 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\x04etag\x18\x06 \x01(\tR\x04etag\x12!\n" +
 	"\fmod_revision\x18\a \x01(\x04R\vmodRevision\x12+\n" +
 	"\x11membership_events\x18\b \x01(\bR\x10membershipEvents\x12A\n" +
-	"\x11history_retention\x18\t \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\"u\n" +
+	"\x11history_retention\x18\t \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\x12\x1f\n" +
+	"\vadmins_only\x18\n" +
+	" \x01(\bR\n" +
+	"adminsOnly\x12B\n" +
+	"\x0fdisappear_after\x18\v \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\"u\n" +
 	"\vGroupMember\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
@@ -1719,67 +1744,69 @@ var file_kvraft_v1_group_proto_goTypes = []any{
 	(*ListUserGroupsResponse_UserGroup)(nil), // 21: kvraft.v1.ListUserGroupsResponse.UserGroup
 	(*timestamppb.Timestamp)(nil),            // 22: google.protobuf.Timestamp
 	(*Retention)(nil),                        // 23: kvraft.v1.Retention
-	(*RequestId)(nil),                        // 24: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                   // 25: kvraft.v1.ResponseHeader
-	(Consistency)(0),                         // 26: kvraft.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil),            // 27: google.protobuf.FieldMask
+	(*durationpb.Duration)(nil),              // 24: google.protobuf.Duration
+	(*RequestId)(nil),                        // 25: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                   // 26: kvraft.v1.ResponseHeader
+	(Consistency)(0),                         // 27: kvraft.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil),            // 28: google.protobuf.FieldMask
 }
 var file_kvraft_v1_group_proto_depIdxs = []int32{
 	22, // 0: kvraft.v1.Group.create_time:type_name -> google.protobuf.Timestamp
 	23, // 1: kvraft.v1.Group.history_retention:type_name -> kvraft.v1.Retention
-	0,  // 2: kvraft.v1.GroupMember.role:type_name -> kvraft.v1.GroupRole
-	1,  // 3: kvraft.v1.CreateGroupRequest.group:type_name -> kvraft.v1.Group
-	24, // 4: kvraft.v1.CreateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
-	25, // 5: kvraft.v1.CreateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 6: kvraft.v1.CreateGroupResponse.group:type_name -> kvraft.v1.Group
-	26, // 7: kvraft.v1.GetGroupRequest.consistency:type_name -> kvraft.v1.Consistency
-	25, // 8: kvraft.v1.GetGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 9: kvraft.v1.GetGroupResponse.group:type_name -> kvraft.v1.Group
-	1,  // 10: kvraft.v1.UpdateGroupRequest.group:type_name -> kvraft.v1.Group
-	27, // 11: kvraft.v1.UpdateGroupRequest.update_mask:type_name -> google.protobuf.FieldMask
-	24, // 12: kvraft.v1.UpdateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
-	25, // 13: kvraft.v1.UpdateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 14: kvraft.v1.UpdateGroupResponse.group:type_name -> kvraft.v1.Group
-	24, // 15: kvraft.v1.DeleteGroupRequest.request_id:type_name -> kvraft.v1.RequestId
-	25, // 16: kvraft.v1.DeleteGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 17: kvraft.v1.AddGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
-	25, // 18: kvraft.v1.AddGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 19: kvraft.v1.AddGroupMembersResponse.group:type_name -> kvraft.v1.Group
-	24, // 20: kvraft.v1.RemoveGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
-	25, // 21: kvraft.v1.RemoveGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 22: kvraft.v1.SetGroupMemberRoleRequest.role:type_name -> kvraft.v1.GroupRole
-	24, // 23: kvraft.v1.SetGroupMemberRoleRequest.request_id:type_name -> kvraft.v1.RequestId
-	25, // 24: kvraft.v1.SetGroupMemberRoleResponse.header:type_name -> kvraft.v1.ResponseHeader
-	26, // 25: kvraft.v1.ListGroupMembersRequest.consistency:type_name -> kvraft.v1.Consistency
-	25, // 26: kvraft.v1.ListGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 27: kvraft.v1.ListGroupMembersResponse.members:type_name -> kvraft.v1.GroupMember
-	26, // 28: kvraft.v1.ListUserGroupsRequest.consistency:type_name -> kvraft.v1.Consistency
-	25, // 29: kvraft.v1.ListUserGroupsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	21, // 30: kvraft.v1.ListUserGroupsResponse.groups:type_name -> kvraft.v1.ListUserGroupsResponse.UserGroup
-	0,  // 31: kvraft.v1.ListUserGroupsResponse.UserGroup.role:type_name -> kvraft.v1.GroupRole
-	3,  // 32: kvraft.v1.GroupService.CreateGroup:input_type -> kvraft.v1.CreateGroupRequest
-	5,  // 33: kvraft.v1.GroupService.GetGroup:input_type -> kvraft.v1.GetGroupRequest
-	7,  // 34: kvraft.v1.GroupService.UpdateGroup:input_type -> kvraft.v1.UpdateGroupRequest
-	9,  // 35: kvraft.v1.GroupService.DeleteGroup:input_type -> kvraft.v1.DeleteGroupRequest
-	11, // 36: kvraft.v1.GroupService.AddGroupMembers:input_type -> kvraft.v1.AddGroupMembersRequest
-	13, // 37: kvraft.v1.GroupService.RemoveGroupMembers:input_type -> kvraft.v1.RemoveGroupMembersRequest
-	15, // 38: kvraft.v1.GroupService.SetGroupMemberRole:input_type -> kvraft.v1.SetGroupMemberRoleRequest
-	17, // 39: kvraft.v1.GroupService.ListGroupMembers:input_type -> kvraft.v1.ListGroupMembersRequest
-	19, // 40: kvraft.v1.GroupService.ListUserGroups:input_type -> kvraft.v1.ListUserGroupsRequest
-	4,  // 41: kvraft.v1.GroupService.CreateGroup:output_type -> kvraft.v1.CreateGroupResponse
-	6,  // 42: kvraft.v1.GroupService.GetGroup:output_type -> kvraft.v1.GetGroupResponse
-	8,  // 43: kvraft.v1.GroupService.UpdateGroup:output_type -> kvraft.v1.UpdateGroupResponse
-	10, // 44: kvraft.v1.GroupService.DeleteGroup:output_type -> kvraft.v1.DeleteGroupResponse
-	12, // 45: kvraft.v1.GroupService.AddGroupMembers:output_type -> kvraft.v1.AddGroupMembersResponse
-	14, // 46: kvraft.v1.GroupService.RemoveGroupMembers:output_type -> kvraft.v1.RemoveGroupMembersResponse
-	16, // 47: kvraft.v1.GroupService.SetGroupMemberRole:output_type -> kvraft.v1.SetGroupMemberRoleResponse
-	18, // 48: kvraft.v1.GroupService.ListGroupMembers:output_type -> kvraft.v1.ListGroupMembersResponse
-	20, // 49: kvraft.v1.GroupService.ListUserGroups:output_type -> kvraft.v1.ListUserGroupsResponse
-	41, // [41:50] is the sub-list for method output_type
-	32, // [32:41] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	24, // 2: kvraft.v1.Group.disappear_after:type_name -> google.protobuf.Duration
+	0,  // 3: kvraft.v1.GroupMember.role:type_name -> kvraft.v1.GroupRole
+	1,  // 4: kvraft.v1.CreateGroupRequest.group:type_name -> kvraft.v1.Group
+	25, // 5: kvraft.v1.CreateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
+	26, // 6: kvraft.v1.CreateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 7: kvraft.v1.CreateGroupResponse.group:type_name -> kvraft.v1.Group
+	27, // 8: kvraft.v1.GetGroupRequest.consistency:type_name -> kvraft.v1.Consistency
+	26, // 9: kvraft.v1.GetGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 10: kvraft.v1.GetGroupResponse.group:type_name -> kvraft.v1.Group
+	1,  // 11: kvraft.v1.UpdateGroupRequest.group:type_name -> kvraft.v1.Group
+	28, // 12: kvraft.v1.UpdateGroupRequest.update_mask:type_name -> google.protobuf.FieldMask
+	25, // 13: kvraft.v1.UpdateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
+	26, // 14: kvraft.v1.UpdateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 15: kvraft.v1.UpdateGroupResponse.group:type_name -> kvraft.v1.Group
+	25, // 16: kvraft.v1.DeleteGroupRequest.request_id:type_name -> kvraft.v1.RequestId
+	26, // 17: kvraft.v1.DeleteGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	25, // 18: kvraft.v1.AddGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
+	26, // 19: kvraft.v1.AddGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 20: kvraft.v1.AddGroupMembersResponse.group:type_name -> kvraft.v1.Group
+	25, // 21: kvraft.v1.RemoveGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
+	26, // 22: kvraft.v1.RemoveGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 23: kvraft.v1.SetGroupMemberRoleRequest.role:type_name -> kvraft.v1.GroupRole
+	25, // 24: kvraft.v1.SetGroupMemberRoleRequest.request_id:type_name -> kvraft.v1.RequestId
+	26, // 25: kvraft.v1.SetGroupMemberRoleResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 26: kvraft.v1.ListGroupMembersRequest.consistency:type_name -> kvraft.v1.Consistency
+	26, // 27: kvraft.v1.ListGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 28: kvraft.v1.ListGroupMembersResponse.members:type_name -> kvraft.v1.GroupMember
+	27, // 29: kvraft.v1.ListUserGroupsRequest.consistency:type_name -> kvraft.v1.Consistency
+	26, // 30: kvraft.v1.ListUserGroupsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	21, // 31: kvraft.v1.ListUserGroupsResponse.groups:type_name -> kvraft.v1.ListUserGroupsResponse.UserGroup
+	0,  // 32: kvraft.v1.ListUserGroupsResponse.UserGroup.role:type_name -> kvraft.v1.GroupRole
+	3,  // 33: kvraft.v1.GroupService.CreateGroup:input_type -> kvraft.v1.CreateGroupRequest
+	5,  // 34: kvraft.v1.GroupService.GetGroup:input_type -> kvraft.v1.GetGroupRequest
+	7,  // 35: kvraft.v1.GroupService.UpdateGroup:input_type -> kvraft.v1.UpdateGroupRequest
+	9,  // 36: kvraft.v1.GroupService.DeleteGroup:input_type -> kvraft.v1.DeleteGroupRequest
+	11, // 37: kvraft.v1.GroupService.AddGroupMembers:input_type -> kvraft.v1.AddGroupMembersRequest
+	13, // 38: kvraft.v1.GroupService.RemoveGroupMembers:input_type -> kvraft.v1.RemoveGroupMembersRequest
+	15, // 39: kvraft.v1.GroupService.SetGroupMemberRole:input_type -> kvraft.v1.SetGroupMemberRoleRequest
+	17, // 40: kvraft.v1.GroupService.ListGroupMembers:input_type -> kvraft.v1.ListGroupMembersRequest
+	19, // 41: kvraft.v1.GroupService.ListUserGroups:input_type -> kvraft.v1.ListUserGroupsRequest
+	4,  // 42: kvraft.v1.GroupService.CreateGroup:output_type -> kvraft.v1.CreateGroupResponse
+	6,  // 43: kvraft.v1.GroupService.GetGroup:output_type -> kvraft.v1.GetGroupResponse
+	8,  // 44: kvraft.v1.GroupService.UpdateGroup:output_type -> kvraft.v1.UpdateGroupResponse
+	10, // 45: kvraft.v1.GroupService.DeleteGroup:output_type -> kvraft.v1.DeleteGroupResponse
+	12, // 46: kvraft.v1.GroupService.AddGroupMembers:output_type -> kvraft.v1.AddGroupMembersResponse
+	14, // 47: kvraft.v1.GroupService.RemoveGroupMembers:output_type -> kvraft.v1.RemoveGroupMembersResponse
+	16, // 48: kvraft.v1.GroupService.SetGroupMemberRole:output_type -> kvraft.v1.SetGroupMemberRoleResponse
+	18, // 49: kvraft.v1.GroupService.ListGroupMembers:output_type -> kvraft.v1.ListGroupMembersResponse
+	20, // 50: kvraft.v1.GroupService.ListUserGroups:output_type -> kvraft.v1.ListUserGroupsResponse
+	42, // [42:51] is the sub-list for method output_type
+	33, // [33:42] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_group_proto_init() }

@@ -413,7 +413,7 @@ func (x MessageEvent_Membership_GroupRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageEvent_Membership_GroupRole.Descriptor instead.
 func (MessageEvent_Membership_GroupRole) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 2, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 5, 0}
 }
 
 // A change to a reservation.
@@ -470,7 +470,7 @@ func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateUploadCommand_Step.Descriptor instead.
 func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59, 0}
 }
 
 // A reference to an externally stored file.
@@ -578,7 +578,10 @@ type Message struct {
 	// Output only. The content of an EVENT.
 	Event *MessageEvent `protobuf:"bytes,12,opt,name=event,proto3" json:"event,omitempty"`
 	// Output only. Time of the last edit, in replicated time.
-	EditTime      *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=edit_time,json=editTime,proto3" json:"edit_time,omitempty"`
+	EditTime *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=edit_time,json=editTime,proto3" json:"edit_time,omitempty"`
+	// Output only. Set in a conversation with disappearing messages: the time at which the server
+	// deletes every copy and the file. Devices should delete theirs too.
+	DisappearTime *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=disappear_time,json=disappearTime,proto3" json:"disappear_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -715,6 +718,13 @@ func (x *Message) GetEditTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Message) GetDisappearTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DisappearTime
+	}
+	return nil
+}
+
 type isMessage_Destination interface {
 	isMessage_Destination()
 }
@@ -745,6 +755,10 @@ type MessageEvent struct {
 	//	*MessageEvent_Deleted
 	//	*MessageEvent_Read_
 	//	*MessageEvent_Membership_
+	//	*MessageEvent_Synchronize_
+	//	*MessageEvent_GroupUpdate_
+	//	*MessageEvent_Settings
+	//	*MessageEvent_Cleared_
 	Event         isMessageEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -823,6 +837,42 @@ func (x *MessageEvent) GetMembership() *MessageEvent_Membership {
 	return nil
 }
 
+func (x *MessageEvent) GetSynchronize() *MessageEvent_Synchronize {
+	if x != nil {
+		if x, ok := x.Event.(*MessageEvent_Synchronize_); ok {
+			return x.Synchronize
+		}
+	}
+	return nil
+}
+
+func (x *MessageEvent) GetGroupUpdate() *MessageEvent_GroupUpdate {
+	if x != nil {
+		if x, ok := x.Event.(*MessageEvent_GroupUpdate_); ok {
+			return x.GroupUpdate
+		}
+	}
+	return nil
+}
+
+func (x *MessageEvent) GetSettings() *ConversationSettings {
+	if x != nil {
+		if x, ok := x.Event.(*MessageEvent_Settings); ok {
+			return x.Settings
+		}
+	}
+	return nil
+}
+
+func (x *MessageEvent) GetCleared() *MessageEvent_Cleared {
+	if x != nil {
+		if x, ok := x.Event.(*MessageEvent_Cleared_); ok {
+			return x.Cleared
+		}
+	}
+	return nil
+}
+
 type isMessageEvent_Event interface {
 	isMessageEvent_Event()
 }
@@ -847,6 +897,28 @@ type MessageEvent_Membership_ struct {
 	Membership *MessageEvent_Membership `protobuf:"bytes,4,opt,name=membership,proto3,oneof"`
 }
 
+type MessageEvent_Synchronize_ struct {
+	// This device has missed something, because its queue was full or entries expired. The enclosing
+	// message has no sender.
+	Synchronize *MessageEvent_Synchronize `protobuf:"bytes,5,opt,name=synchronize,proto3,oneof"`
+}
+
+type MessageEvent_GroupUpdate_ struct {
+	// An admin changed a group's title, data or options. The sender is empty if no user acted.
+	GroupUpdate *MessageEvent_GroupUpdate `protobuf:"bytes,6,opt,name=group_update,json=groupUpdate,proto3,oneof"`
+}
+
+type MessageEvent_Settings struct {
+	// The settings of the conversation changed. The other user of a direct conversation receives only
+	// a change of `disappear_after`.
+	Settings *ConversationSettings `protobuf:"bytes,7,opt,name=settings,proto3,oneof"`
+}
+
+type MessageEvent_Cleared_ struct {
+	// The user cleared the conversation on another device.
+	Cleared *MessageEvent_Cleared `protobuf:"bytes,8,opt,name=cleared,proto3,oneof"`
+}
+
 func (*MessageEvent_Edited) isMessageEvent_Event() {}
 
 func (*MessageEvent_Deleted) isMessageEvent_Event() {}
@@ -854,6 +926,70 @@ func (*MessageEvent_Deleted) isMessageEvent_Event() {}
 func (*MessageEvent_Read_) isMessageEvent_Event() {}
 
 func (*MessageEvent_Membership_) isMessageEvent_Event() {}
+
+func (*MessageEvent_Synchronize_) isMessageEvent_Event() {}
+
+func (*MessageEvent_GroupUpdate_) isMessageEvent_Event() {}
+
+func (*MessageEvent_Settings) isMessageEvent_Event() {}
+
+func (*MessageEvent_Cleared_) isMessageEvent_Event() {}
+
+// A user's settings for one conversation, shared by all their devices.
+type ConversationSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Time until which the conversation causes no alerts. Unset if it is not muted.
+	MuteUntil *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=mute_until,json=muteUntil,proto3" json:"mute_until,omitempty"`
+	// In a direct conversation, how long new messages exist, 1 s to 366 days. Either user sets it for
+	// both. Unset if messages do not disappear. A group has `Group.disappear_after` instead.
+	DisappearAfter *durationpb.Duration `protobuf:"bytes,2,opt,name=disappear_after,json=disappearAfter,proto3" json:"disappear_after,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ConversationSettings) Reset() {
+	*x = ConversationSettings{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConversationSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConversationSettings) ProtoMessage() {}
+
+func (x *ConversationSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConversationSettings.ProtoReflect.Descriptor instead.
+func (*ConversationSettings) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ConversationSettings) GetMuteUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.MuteUntil
+	}
+	return nil
+}
+
+func (x *ConversationSettings) GetDisappearAfter() *durationpb.Duration {
+	if x != nil {
+		return x.DisappearAfter
+	}
+	return nil
+}
 
 // The payload of a message for one device, such as a ciphertext for its session keys.
 type DevicePayload struct {
@@ -870,7 +1006,7 @@ type DevicePayload struct {
 
 func (x *DevicePayload) Reset() {
 	*x = DevicePayload{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[3]
+	mi := &file_kvraft_v1_message_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +1018,7 @@ func (x *DevicePayload) String() string {
 func (*DevicePayload) ProtoMessage() {}
 
 func (x *DevicePayload) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[3]
+	mi := &file_kvraft_v1_message_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +1031,7 @@ func (x *DevicePayload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DevicePayload.ProtoReflect.Descriptor instead.
 func (*DevicePayload) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DevicePayload) GetUserId() string {
@@ -936,7 +1072,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[4]
+	mi := &file_kvraft_v1_message_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -948,7 +1084,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[4]
+	mi := &file_kvraft_v1_message_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -961,7 +1097,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Receipt) GetUserId() string {
@@ -1009,7 +1145,7 @@ type DeviceResult struct {
 
 func (x *DeviceResult) Reset() {
 	*x = DeviceResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[5]
+	mi := &file_kvraft_v1_message_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1021,7 +1157,7 @@ func (x *DeviceResult) String() string {
 func (*DeviceResult) ProtoMessage() {}
 
 func (x *DeviceResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[5]
+	mi := &file_kvraft_v1_message_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1034,7 +1170,7 @@ func (x *DeviceResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceResult.ProtoReflect.Descriptor instead.
 func (*DeviceResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeviceResult) GetUserId() string {
@@ -1110,7 +1246,7 @@ type SendMessageRequest struct {
 
 func (x *SendMessageRequest) Reset() {
 	*x = SendMessageRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[6]
+	mi := &file_kvraft_v1_message_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1258,7 @@ func (x *SendMessageRequest) String() string {
 func (*SendMessageRequest) ProtoMessage() {}
 
 func (x *SendMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[6]
+	mi := &file_kvraft_v1_message_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1271,7 @@ func (x *SendMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendMessageRequest.ProtoReflect.Descriptor instead.
 func (*SendMessageRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SendMessageRequest) GetMessage() *Message {
@@ -1272,7 +1408,7 @@ type SendMessageResponse struct {
 
 func (x *SendMessageResponse) Reset() {
 	*x = SendMessageResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[7]
+	mi := &file_kvraft_v1_message_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1420,7 @@ func (x *SendMessageResponse) String() string {
 func (*SendMessageResponse) ProtoMessage() {}
 
 func (x *SendMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[7]
+	mi := &file_kvraft_v1_message_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1433,7 @@ func (x *SendMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendMessageResponse.ProtoReflect.Descriptor instead.
 func (*SendMessageResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SendMessageResponse) GetHeader() *ResponseHeader {
@@ -1366,7 +1502,7 @@ type BatchSendMessagesRequest struct {
 
 func (x *BatchSendMessagesRequest) Reset() {
 	*x = BatchSendMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[8]
+	mi := &file_kvraft_v1_message_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1514,7 @@ func (x *BatchSendMessagesRequest) String() string {
 func (*BatchSendMessagesRequest) ProtoMessage() {}
 
 func (x *BatchSendMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[8]
+	mi := &file_kvraft_v1_message_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1527,7 @@ func (x *BatchSendMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchSendMessagesRequest.ProtoReflect.Descriptor instead.
 func (*BatchSendMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BatchSendMessagesRequest) GetRequests() []*SendMessageRequest {
@@ -1428,7 +1564,7 @@ type BatchSendMessagesResponse struct {
 
 func (x *BatchSendMessagesResponse) Reset() {
 	*x = BatchSendMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[9]
+	mi := &file_kvraft_v1_message_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1576,7 @@ func (x *BatchSendMessagesResponse) String() string {
 func (*BatchSendMessagesResponse) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[9]
+	mi := &file_kvraft_v1_message_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1589,7 @@ func (x *BatchSendMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchSendMessagesResponse.ProtoReflect.Descriptor instead.
 func (*BatchSendMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BatchSendMessagesResponse) GetHeader() *ResponseHeader {
@@ -1487,7 +1623,7 @@ type SendError struct {
 
 func (x *SendError) Reset() {
 	*x = SendError{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[10]
+	mi := &file_kvraft_v1_message_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1635,7 @@ func (x *SendError) String() string {
 func (*SendError) ProtoMessage() {}
 
 func (x *SendError) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[10]
+	mi := &file_kvraft_v1_message_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1648,7 @@ func (x *SendError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendError.ProtoReflect.Descriptor instead.
 func (*SendError) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SendError) GetCode() int32 {
@@ -1573,7 +1709,7 @@ type EditMessageRequest struct {
 
 func (x *EditMessageRequest) Reset() {
 	*x = EditMessageRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[11]
+	mi := &file_kvraft_v1_message_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +1721,7 @@ func (x *EditMessageRequest) String() string {
 func (*EditMessageRequest) ProtoMessage() {}
 
 func (x *EditMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[11]
+	mi := &file_kvraft_v1_message_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +1734,7 @@ func (x *EditMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditMessageRequest.ProtoReflect.Descriptor instead.
 func (*EditMessageRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EditMessageRequest) GetMessageId() string {
@@ -1706,7 +1842,7 @@ type EditMessageResponse struct {
 
 func (x *EditMessageResponse) Reset() {
 	*x = EditMessageResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[12]
+	mi := &file_kvraft_v1_message_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1718,7 +1854,7 @@ func (x *EditMessageResponse) String() string {
 func (*EditMessageResponse) ProtoMessage() {}
 
 func (x *EditMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[12]
+	mi := &file_kvraft_v1_message_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1731,7 +1867,7 @@ func (x *EditMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditMessageResponse.ProtoReflect.Descriptor instead.
 func (*EditMessageResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EditMessageResponse) GetHeader() *ResponseHeader {
@@ -1774,7 +1910,7 @@ type DeleteMessageRequest struct {
 
 func (x *DeleteMessageRequest) Reset() {
 	*x = DeleteMessageRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[13]
+	mi := &file_kvraft_v1_message_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1786,7 +1922,7 @@ func (x *DeleteMessageRequest) String() string {
 func (*DeleteMessageRequest) ProtoMessage() {}
 
 func (x *DeleteMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[13]
+	mi := &file_kvraft_v1_message_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1799,7 +1935,7 @@ func (x *DeleteMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessageRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMessageRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteMessageRequest) GetMessageId() string {
@@ -1893,7 +2029,7 @@ type DeleteMessageResponse struct {
 
 func (x *DeleteMessageResponse) Reset() {
 	*x = DeleteMessageResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[14]
+	mi := &file_kvraft_v1_message_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1905,7 +2041,7 @@ func (x *DeleteMessageResponse) String() string {
 func (*DeleteMessageResponse) ProtoMessage() {}
 
 func (x *DeleteMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[14]
+	mi := &file_kvraft_v1_message_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1918,7 +2054,7 @@ func (x *DeleteMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessageResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMessageResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteMessageResponse) GetHeader() *ResponseHeader {
@@ -1946,7 +2082,7 @@ type ReceiveMessagesRequest struct {
 
 func (x *ReceiveMessagesRequest) Reset() {
 	*x = ReceiveMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[15]
+	mi := &file_kvraft_v1_message_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2094,7 @@ func (x *ReceiveMessagesRequest) String() string {
 func (*ReceiveMessagesRequest) ProtoMessage() {}
 
 func (x *ReceiveMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[15]
+	mi := &file_kvraft_v1_message_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2107,7 @@ func (x *ReceiveMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReceiveMessagesRequest) GetCommands() []*ReceiveCommand {
@@ -1998,7 +2134,7 @@ type ReceiveCommand struct {
 
 func (x *ReceiveCommand) Reset() {
 	*x = ReceiveCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[16]
+	mi := &file_kvraft_v1_message_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2010,7 +2146,7 @@ func (x *ReceiveCommand) String() string {
 func (*ReceiveCommand) ProtoMessage() {}
 
 func (x *ReceiveCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[16]
+	mi := &file_kvraft_v1_message_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2023,7 +2159,7 @@ func (x *ReceiveCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReceiveCommand) GetCommand() isReceiveCommand_Command {
@@ -2100,7 +2236,7 @@ type Nack struct {
 
 func (x *Nack) Reset() {
 	*x = Nack{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[17]
+	mi := &file_kvraft_v1_message_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2112,7 +2248,7 @@ func (x *Nack) String() string {
 func (*Nack) ProtoMessage() {}
 
 func (x *Nack) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[17]
+	mi := &file_kvraft_v1_message_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2125,7 +2261,7 @@ func (x *Nack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Nack.ProtoReflect.Descriptor instead.
 func (*Nack) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Nack) GetSeq() uint64 {
@@ -2160,7 +2296,7 @@ type ReceiveMessagesResponse struct {
 
 func (x *ReceiveMessagesResponse) Reset() {
 	*x = ReceiveMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[18]
+	mi := &file_kvraft_v1_message_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2308,7 @@ func (x *ReceiveMessagesResponse) String() string {
 func (*ReceiveMessagesResponse) ProtoMessage() {}
 
 func (x *ReceiveMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[18]
+	mi := &file_kvraft_v1_message_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2321,7 @@ func (x *ReceiveMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReceiveMessagesResponse) GetEvents() []*ReceiveEvent {
@@ -2217,7 +2353,7 @@ type ReceiveEvent struct {
 
 func (x *ReceiveEvent) Reset() {
 	*x = ReceiveEvent{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[19]
+	mi := &file_kvraft_v1_message_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2229,7 +2365,7 @@ func (x *ReceiveEvent) String() string {
 func (*ReceiveEvent) ProtoMessage() {}
 
 func (x *ReceiveEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[19]
+	mi := &file_kvraft_v1_message_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2378,7 @@ func (x *ReceiveEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReceiveEvent) GetAttachmentId() uint64 {
@@ -2381,14 +2517,16 @@ type Delivery struct {
 	// The state of the message's conversation when this delivery was sent, also for events and
 	// redeliveries. Unset for ephemeral messages, without history, and in the rare case that counting
 	// needs another cell or many rows; call GetConversation then.
-	Unread        *Unread `protobuf:"bytes,8,opt,name=unread,proto3" json:"unread,omitempty"`
+	Unread *Unread `protobuf:"bytes,8,opt,name=unread,proto3" json:"unread,omitempty"`
+	// Whether the message is not stored. `seq` and `revision` are then 0.
+	Ephemeral     bool `protobuf:"varint,9,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[20]
+	mi := &file_kvraft_v1_message_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2538,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[20]
+	mi := &file_kvraft_v1_message_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2551,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Delivery) GetSeq() uint64 {
@@ -2472,6 +2610,13 @@ func (x *Delivery) GetUnread() *Unread {
 	return nil
 }
 
+func (x *Delivery) GetEphemeral() bool {
+	if x != nil {
+		return x.Ephemeral
+	}
+	return false
+}
+
 // The unread messages of a user in one conversation.
 type Unread struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2486,7 +2631,7 @@ type Unread struct {
 
 func (x *Unread) Reset() {
 	*x = Unread{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	mi := &file_kvraft_v1_message_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2643,7 @@ func (x *Unread) String() string {
 func (*Unread) ProtoMessage() {}
 
 func (x *Unread) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	mi := &file_kvraft_v1_message_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2656,7 @@ func (x *Unread) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unread.ProtoReflect.Descriptor instead.
 func (*Unread) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Unread) GetCount() uint64 {
@@ -2548,7 +2693,7 @@ type PullMessagesRequest struct {
 
 func (x *PullMessagesRequest) Reset() {
 	*x = PullMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[22]
+	mi := &file_kvraft_v1_message_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2560,7 +2705,7 @@ func (x *PullMessagesRequest) String() string {
 func (*PullMessagesRequest) ProtoMessage() {}
 
 func (x *PullMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[22]
+	mi := &file_kvraft_v1_message_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2573,7 +2718,7 @@ func (x *PullMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullMessagesRequest.ProtoReflect.Descriptor instead.
 func (*PullMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PullMessagesRequest) GetUserId() string {
@@ -2626,7 +2771,7 @@ type PullMessagesResponse struct {
 
 func (x *PullMessagesResponse) Reset() {
 	*x = PullMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[23]
+	mi := &file_kvraft_v1_message_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2638,7 +2783,7 @@ func (x *PullMessagesResponse) String() string {
 func (*PullMessagesResponse) ProtoMessage() {}
 
 func (x *PullMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[23]
+	mi := &file_kvraft_v1_message_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2651,7 +2796,7 @@ func (x *PullMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullMessagesResponse.ProtoReflect.Descriptor instead.
 func (*PullMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PullMessagesResponse) GetHeader() *ResponseHeader {
@@ -2700,7 +2845,7 @@ type AcknowledgeMessagesRequest struct {
 
 func (x *AcknowledgeMessagesRequest) Reset() {
 	*x = AcknowledgeMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[24]
+	mi := &file_kvraft_v1_message_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2857,7 @@ func (x *AcknowledgeMessagesRequest) String() string {
 func (*AcknowledgeMessagesRequest) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[24]
+	mi := &file_kvraft_v1_message_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2870,7 @@ func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AcknowledgeMessagesRequest) GetUserId() string {
@@ -2794,7 +2939,7 @@ type AcknowledgeMessagesResponse struct {
 
 func (x *AcknowledgeMessagesResponse) Reset() {
 	*x = AcknowledgeMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[25]
+	mi := &file_kvraft_v1_message_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2951,7 @@ func (x *AcknowledgeMessagesResponse) String() string {
 func (*AcknowledgeMessagesResponse) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[25]
+	mi := &file_kvraft_v1_message_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2964,7 @@ func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AcknowledgeMessagesResponse) GetHeader() *ResponseHeader {
@@ -2896,7 +3041,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[26]
+	mi := &file_kvraft_v1_message_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2908,7 +3053,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[26]
+	mi := &file_kvraft_v1_message_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2921,7 +3066,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{26}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Queue) GetUserId() string {
@@ -3053,7 +3198,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[27]
+	mi := &file_kvraft_v1_message_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3065,7 +3210,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[27]
+	mi := &file_kvraft_v1_message_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3078,7 +3223,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{27}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetQueueRequest) GetUserId() string {
@@ -3122,7 +3267,7 @@ type GetQueueResponse struct {
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[28]
+	mi := &file_kvraft_v1_message_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3134,7 +3279,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[28]
+	mi := &file_kvraft_v1_message_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3147,7 +3292,7 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{28}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetQueueResponse) GetHeader() *ResponseHeader {
@@ -3187,7 +3332,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[29]
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3199,7 +3344,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[29]
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3212,7 +3357,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{29}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListQueuesRequest) GetUserId() string {
@@ -3281,7 +3426,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3438,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3451,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListQueuesResponse) GetHeader() *ResponseHeader {
@@ -3352,7 +3497,7 @@ type PurgeQueueRequest struct {
 
 func (x *PurgeQueueRequest) Reset() {
 	*x = PurgeQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3364,7 +3509,7 @@ func (x *PurgeQueueRequest) String() string {
 func (*PurgeQueueRequest) ProtoMessage() {}
 
 func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3377,7 +3522,7 @@ func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueRequest.ProtoReflect.Descriptor instead.
 func (*PurgeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeQueueRequest) GetUserId() string {
@@ -3416,7 +3561,7 @@ type PurgeQueueResponse struct {
 
 func (x *PurgeQueueResponse) Reset() {
 	*x = PurgeQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3428,7 +3573,7 @@ func (x *PurgeQueueResponse) String() string {
 func (*PurgeQueueResponse) ProtoMessage() {}
 
 func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3441,7 +3586,7 @@ func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueResponse.ProtoReflect.Descriptor instead.
 func (*PurgeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PurgeQueueResponse) GetHeader() *ResponseHeader {
@@ -3484,7 +3629,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3641,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3654,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeadLetter) GetSeq() uint64 {
@@ -3569,7 +3714,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3581,7 +3726,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3594,7 +3739,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListDeadLettersRequest) GetUserId() string {
@@ -3654,7 +3799,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3666,7 +3811,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3679,7 +3824,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -3721,7 +3866,7 @@ type RedriveDeadLettersRequest struct {
 
 func (x *RedriveDeadLettersRequest) Reset() {
 	*x = RedriveDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3733,7 +3878,7 @@ func (x *RedriveDeadLettersRequest) String() string {
 func (*RedriveDeadLettersRequest) ProtoMessage() {}
 
 func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3746,7 +3891,7 @@ func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RedriveDeadLettersRequest) GetUserId() string {
@@ -3792,7 +3937,7 @@ type RedriveDeadLettersResponse struct {
 
 func (x *RedriveDeadLettersResponse) Reset() {
 	*x = RedriveDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3804,7 +3949,7 @@ func (x *RedriveDeadLettersResponse) String() string {
 func (*RedriveDeadLettersResponse) ProtoMessage() {}
 
 func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3817,7 +3962,7 @@ func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RedriveDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -3858,7 +4003,7 @@ type DeleteDeadLettersRequest struct {
 
 func (x *DeleteDeadLettersRequest) Reset() {
 	*x = DeleteDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3870,7 +4015,7 @@ func (x *DeleteDeadLettersRequest) String() string {
 func (*DeleteDeadLettersRequest) ProtoMessage() {}
 
 func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3883,7 +4028,7 @@ func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeleteDeadLettersRequest) GetUserId() string {
@@ -3927,7 +4072,7 @@ type DeleteDeadLettersResponse struct {
 
 func (x *DeleteDeadLettersResponse) Reset() {
 	*x = DeleteDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3939,7 +4084,7 @@ func (x *DeleteDeadLettersResponse) String() string {
 func (*DeleteDeadLettersResponse) ProtoMessage() {}
 
 func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3952,7 +4097,7 @@ func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeleteDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -3995,7 +4140,7 @@ type MarkReadRequest struct {
 
 func (x *MarkReadRequest) Reset() {
 	*x = MarkReadRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4152,7 @@ func (x *MarkReadRequest) String() string {
 func (*MarkReadRequest) ProtoMessage() {}
 
 func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4165,7 @@ func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadRequest.ProtoReflect.Descriptor instead.
 func (*MarkReadRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MarkReadRequest) GetUserId() string {
@@ -4116,7 +4261,7 @@ type MarkReadResponse struct {
 
 func (x *MarkReadResponse) Reset() {
 	*x = MarkReadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4128,7 +4273,7 @@ func (x *MarkReadResponse) String() string {
 func (*MarkReadResponse) ProtoMessage() {}
 
 func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4141,7 +4286,7 @@ func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadResponse.ProtoReflect.Descriptor instead.
 func (*MarkReadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *MarkReadResponse) GetHeader() *ResponseHeader {
@@ -4178,7 +4323,7 @@ type PushToken struct {
 
 func (x *PushToken) Reset() {
 	*x = PushToken{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4190,7 +4335,7 @@ func (x *PushToken) String() string {
 func (*PushToken) ProtoMessage() {}
 
 func (x *PushToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4203,7 +4348,7 @@ func (x *PushToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushToken.ProtoReflect.Descriptor instead.
 func (*PushToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PushToken) GetProvider() string {
@@ -4237,7 +4382,7 @@ type SetPushTokenRequest struct {
 
 func (x *SetPushTokenRequest) Reset() {
 	*x = SetPushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4394,7 @@ func (x *SetPushTokenRequest) String() string {
 func (*SetPushTokenRequest) ProtoMessage() {}
 
 func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4407,7 @@ func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenRequest.ProtoReflect.Descriptor instead.
 func (*SetPushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetPushTokenRequest) GetUserId() string {
@@ -4304,7 +4449,7 @@ type SetPushTokenResponse struct {
 
 func (x *SetPushTokenResponse) Reset() {
 	*x = SetPushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4316,7 +4461,7 @@ func (x *SetPushTokenResponse) String() string {
 func (*SetPushTokenResponse) ProtoMessage() {}
 
 func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4329,7 +4474,7 @@ func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenResponse.ProtoReflect.Descriptor instead.
 func (*SetPushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetPushTokenResponse) GetHeader() *ResponseHeader {
@@ -4354,7 +4499,7 @@ type DeletePushTokenRequest struct {
 
 func (x *DeletePushTokenRequest) Reset() {
 	*x = DeletePushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4366,7 +4511,7 @@ func (x *DeletePushTokenRequest) String() string {
 func (*DeletePushTokenRequest) ProtoMessage() {}
 
 func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4379,7 +4524,7 @@ func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DeletePushTokenRequest) GetUserId() string {
@@ -4416,7 +4561,7 @@ type DeletePushTokenResponse struct {
 
 func (x *DeletePushTokenResponse) Reset() {
 	*x = DeletePushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4573,7 @@ func (x *DeletePushTokenResponse) String() string {
 func (*DeletePushTokenResponse) ProtoMessage() {}
 
 func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4586,7 @@ func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DeletePushTokenResponse) GetHeader() *ResponseHeader {
@@ -4484,7 +4629,7 @@ type PushEntry struct {
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4496,7 +4641,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4509,7 +4654,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PushEntry) GetUserId() string {
@@ -4585,7 +4730,7 @@ type LeasePushEntriesRequest struct {
 
 func (x *LeasePushEntriesRequest) Reset() {
 	*x = LeasePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4597,7 +4742,7 @@ func (x *LeasePushEntriesRequest) String() string {
 func (*LeasePushEntriesRequest) ProtoMessage() {}
 
 func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4610,7 +4755,7 @@ func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LeasePushEntriesRequest) GetMaxEntries() uint32 {
@@ -4654,7 +4799,7 @@ type LeasePushEntriesResponse struct {
 
 func (x *LeasePushEntriesResponse) Reset() {
 	*x = LeasePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4666,7 +4811,7 @@ func (x *LeasePushEntriesResponse) String() string {
 func (*LeasePushEntriesResponse) ProtoMessage() {}
 
 func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4679,7 +4824,7 @@ func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LeasePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -4715,7 +4860,7 @@ type PushResult struct {
 
 func (x *PushResult) Reset() {
 	*x = PushResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4727,7 +4872,7 @@ func (x *PushResult) String() string {
 func (*PushResult) ProtoMessage() {}
 
 func (x *PushResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4740,7 +4885,7 @@ func (x *PushResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResult.ProtoReflect.Descriptor instead.
 func (*PushResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PushResult) GetUserId() string {
@@ -4791,7 +4936,7 @@ type AcknowledgePushEntriesRequest struct {
 
 func (x *AcknowledgePushEntriesRequest) Reset() {
 	*x = AcknowledgePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4803,7 +4948,7 @@ func (x *AcknowledgePushEntriesRequest) String() string {
 func (*AcknowledgePushEntriesRequest) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4816,7 +4961,7 @@ func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AcknowledgePushEntriesRequest) GetResults() []*PushResult {
@@ -4846,7 +4991,7 @@ type AcknowledgePushEntriesResponse struct {
 
 func (x *AcknowledgePushEntriesResponse) Reset() {
 	*x = AcknowledgePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4858,7 +5003,7 @@ func (x *AcknowledgePushEntriesResponse) String() string {
 func (*AcknowledgePushEntriesResponse) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4871,7 +5016,7 @@ func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AcknowledgePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -4911,7 +5056,7 @@ type Media struct {
 
 func (x *Media) Reset() {
 	*x = Media{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4923,7 +5068,7 @@ func (x *Media) String() string {
 func (*Media) ProtoMessage() {}
 
 func (x *Media) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4936,7 +5081,7 @@ func (x *Media) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Media.ProtoReflect.Descriptor instead.
 func (*Media) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Media) GetUserId() string {
@@ -4996,7 +5141,7 @@ type DeleteMediaRequest struct {
 
 func (x *DeleteMediaRequest) Reset() {
 	*x = DeleteMediaRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5008,7 +5153,7 @@ func (x *DeleteMediaRequest) String() string {
 func (*DeleteMediaRequest) ProtoMessage() {}
 
 func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5021,7 +5166,7 @@ func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DeleteMediaRequest) GetUserId() string {
@@ -5058,7 +5203,7 @@ type DeleteMediaResponse struct {
 
 func (x *DeleteMediaResponse) Reset() {
 	*x = DeleteMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5070,7 +5215,7 @@ func (x *DeleteMediaResponse) String() string {
 func (*DeleteMediaResponse) ProtoMessage() {}
 
 func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5083,7 +5228,7 @@ func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeleteMediaResponse) GetHeader() *ResponseHeader {
@@ -5126,7 +5271,7 @@ type ReserveMediaCommand struct {
 
 func (x *ReserveMediaCommand) Reset() {
 	*x = ReserveMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5283,7 @@ func (x *ReserveMediaCommand) String() string {
 func (*ReserveMediaCommand) ProtoMessage() {}
 
 func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5296,7 @@ func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaCommand.ProtoReflect.Descriptor instead.
 func (*ReserveMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReserveMediaCommand) GetUserId() string {
@@ -5221,7 +5366,7 @@ type ReserveMediaResponse struct {
 
 func (x *ReserveMediaResponse) Reset() {
 	*x = ReserveMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5233,7 +5378,7 @@ func (x *ReserveMediaResponse) String() string {
 func (*ReserveMediaResponse) ProtoMessage() {}
 
 func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5246,7 +5391,7 @@ func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaResponse.ProtoReflect.Descriptor instead.
 func (*ReserveMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ReserveMediaResponse) GetMedia() *Media {
@@ -5278,7 +5423,7 @@ type UpdateUploadCommand struct {
 
 func (x *UpdateUploadCommand) Reset() {
 	*x = UpdateUploadCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5290,7 +5435,7 @@ func (x *UpdateUploadCommand) String() string {
 func (*UpdateUploadCommand) ProtoMessage() {}
 
 func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5303,7 +5448,7 @@ func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadCommand.ProtoReflect.Descriptor instead.
 func (*UpdateUploadCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UpdateUploadCommand) GetUserId() string {
@@ -5359,7 +5504,7 @@ type UpdateUploadResponse struct {
 
 func (x *UpdateUploadResponse) Reset() {
 	*x = UpdateUploadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5371,7 +5516,7 @@ func (x *UpdateUploadResponse) String() string {
 func (*UpdateUploadResponse) ProtoMessage() {}
 
 func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5384,7 +5529,7 @@ func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadResponse.ProtoReflect.Descriptor instead.
 func (*UpdateUploadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UpdateUploadResponse) GetMedia() *Media {
@@ -5409,7 +5554,7 @@ type BindMediaStoreCommand struct {
 
 func (x *BindMediaStoreCommand) Reset() {
 	*x = BindMediaStoreCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5421,7 +5566,7 @@ func (x *BindMediaStoreCommand) String() string {
 func (*BindMediaStoreCommand) ProtoMessage() {}
 
 func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5434,7 +5579,7 @@ func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreCommand.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *BindMediaStoreCommand) GetStoreId() []byte {
@@ -5467,7 +5612,7 @@ type BindMediaStoreResponse struct {
 
 func (x *BindMediaStoreResponse) Reset() {
 	*x = BindMediaStoreResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5479,7 +5624,7 @@ func (x *BindMediaStoreResponse) String() string {
 func (*BindMediaStoreResponse) ProtoMessage() {}
 
 func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5492,7 +5637,7 @@ func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreResponse.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
 }
 
 // Internal: removes objects from the garbage list after their deletion from the store.
@@ -5506,7 +5651,7 @@ type ForgetMediaCommand struct {
 
 func (x *ForgetMediaCommand) Reset() {
 	*x = ForgetMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5518,7 +5663,7 @@ func (x *ForgetMediaCommand) String() string {
 func (*ForgetMediaCommand) ProtoMessage() {}
 
 func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5531,7 +5676,7 @@ func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaCommand.ProtoReflect.Descriptor instead.
 func (*ForgetMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ForgetMediaCommand) GetEntries() [][]byte {
@@ -5550,7 +5695,7 @@ type ForgetMediaResponse struct {
 
 func (x *ForgetMediaResponse) Reset() {
 	*x = ForgetMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +5707,7 @@ func (x *ForgetMediaResponse) String() string {
 func (*ForgetMediaResponse) ProtoMessage() {}
 
 func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,7 +5720,205 @@ func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
+}
+
+// Tells a device to read history again.
+type MessageEvent_Synchronize struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The other side of the conversation. If unset, any conversation may be affected.
+	//
+	// Types that are valid to be assigned to Conversation:
+	//
+	//	*MessageEvent_Synchronize_PeerId
+	//	*MessageEvent_Synchronize_GroupId
+	Conversation isMessageEvent_Synchronize_Conversation `protobuf_oneof:"conversation"`
+	// Entries up to this revision are unaffected. Pass it as `ListHistoryRequest.from_revision`, and
+	// replace the stored entries after it with the result.
+	AfterRevision uint64 `protobuf:"varint,3,opt,name=after_revision,json=afterRevision,proto3" json:"after_revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MessageEvent_Synchronize) Reset() {
+	*x = MessageEvent_Synchronize{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessageEvent_Synchronize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessageEvent_Synchronize) ProtoMessage() {}
+
+func (x *MessageEvent_Synchronize) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MessageEvent_Synchronize.ProtoReflect.Descriptor instead.
+func (*MessageEvent_Synchronize) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *MessageEvent_Synchronize) GetConversation() isMessageEvent_Synchronize_Conversation {
+	if x != nil {
+		return x.Conversation
+	}
+	return nil
+}
+
+func (x *MessageEvent_Synchronize) GetPeerId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*MessageEvent_Synchronize_PeerId); ok {
+			return x.PeerId
+		}
+	}
+	return ""
+}
+
+func (x *MessageEvent_Synchronize) GetGroupId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*MessageEvent_Synchronize_GroupId); ok {
+			return x.GroupId
+		}
+	}
+	return ""
+}
+
+func (x *MessageEvent_Synchronize) GetAfterRevision() uint64 {
+	if x != nil {
+		return x.AfterRevision
+	}
+	return 0
+}
+
+type isMessageEvent_Synchronize_Conversation interface {
+	isMessageEvent_Synchronize_Conversation()
+}
+
+type MessageEvent_Synchronize_PeerId struct {
+	// ID of the other user.
+	PeerId string `protobuf:"bytes,1,opt,name=peer_id,json=peerId,proto3,oneof"`
+}
+
+type MessageEvent_Synchronize_GroupId struct {
+	// ID of the group.
+	GroupId string `protobuf:"bytes,2,opt,name=group_id,json=groupId,proto3,oneof"`
+}
+
+func (*MessageEvent_Synchronize_PeerId) isMessageEvent_Synchronize_Conversation() {}
+
+func (*MessageEvent_Synchronize_GroupId) isMessageEvent_Synchronize_Conversation() {}
+
+// A change to a group.
+type MessageEvent_GroupUpdate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Names of the `Group` fields that changed.
+	Fields []string `protobuf:"bytes,1,rep,name=fields,proto3" json:"fields,omitempty"`
+	// The new title, if it changed.
+	Title         string `protobuf:"bytes,2,opt,name=title,proto3" json:"title,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MessageEvent_GroupUpdate) Reset() {
+	*x = MessageEvent_GroupUpdate{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessageEvent_GroupUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessageEvent_GroupUpdate) ProtoMessage() {}
+
+func (x *MessageEvent_GroupUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MessageEvent_GroupUpdate.ProtoReflect.Descriptor instead.
+func (*MessageEvent_GroupUpdate) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 1}
+}
+
+func (x *MessageEvent_GroupUpdate) GetFields() []string {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
+}
+
+func (x *MessageEvent_GroupUpdate) GetTitle() string {
+	if x != nil {
+		return x.Title
+	}
+	return ""
+}
+
+// A conversation was cleared for one user.
+type MessageEvent_Cleared struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Revision of the last entry that is gone.
+	ThroughRevision uint64 `protobuf:"varint,1,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *MessageEvent_Cleared) Reset() {
+	*x = MessageEvent_Cleared{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessageEvent_Cleared) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessageEvent_Cleared) ProtoMessage() {}
+
+func (x *MessageEvent_Cleared) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MessageEvent_Cleared.ProtoReflect.Descriptor instead.
+func (*MessageEvent_Cleared) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 2}
+}
+
+func (x *MessageEvent_Cleared) GetThroughRevision() uint64 {
+	if x != nil {
+		return x.ThroughRevision
+	}
+	return 0
 }
 
 // An earlier message of the same sender. A device that does not have it ignores the event.
@@ -5591,7 +5934,7 @@ type MessageEvent_Target struct {
 
 func (x *MessageEvent_Target) Reset() {
 	*x = MessageEvent_Target{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5603,7 +5946,7 @@ func (x *MessageEvent_Target) String() string {
 func (*MessageEvent_Target) ProtoMessage() {}
 
 func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5616,7 +5959,7 @@ func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageEvent_Target.ProtoReflect.Descriptor instead.
 func (*MessageEvent_Target) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 3}
 }
 
 func (x *MessageEvent_Target) GetMessageId() string {
@@ -5644,7 +5987,7 @@ type MessageEvent_Read struct {
 
 func (x *MessageEvent_Read) Reset() {
 	*x = MessageEvent_Read{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5656,7 +5999,7 @@ func (x *MessageEvent_Read) String() string {
 func (*MessageEvent_Read) ProtoMessage() {}
 
 func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5669,7 +6012,7 @@ func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageEvent_Read.ProtoReflect.Descriptor instead.
 func (*MessageEvent_Read) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 1}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 4}
 }
 
 func (x *MessageEvent_Read) GetThroughRevision() uint64 {
@@ -5696,7 +6039,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5708,7 +6051,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5721,7 +6064,7 @@ func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageEvent_Membership.ProtoReflect.Descriptor instead.
 func (*MessageEvent_Membership) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 2}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 5}
 }
 
 func (x *MessageEvent_Membership) GetChange() MembershipChange {
@@ -5768,7 +6111,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5780,7 +6123,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5793,7 +6136,7 @@ func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchSendMessagesResponse_Result.ProtoReflect.Descriptor instead.
 func (*BatchSendMessagesResponse_Result) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{9, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{10, 0}
 }
 
 func (x *BatchSendMessagesResponse_Result) GetResult() isBatchSendMessagesResponse_Result_Result {
@@ -5862,7 +6205,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5874,7 +6217,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5887,7 +6230,7 @@ func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand_Attach.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand_Attach) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{16, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17, 0}
 }
 
 func (x *ReceiveCommand_Attach) GetAttachmentId() uint64 {
@@ -5949,7 +6292,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5961,7 +6304,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5974,7 +6317,7 @@ func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand_Acknowledge.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand_Acknowledge) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{16, 1}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17, 1}
 }
 
 func (x *ReceiveCommand_Acknowledge) GetAttachmentId() uint64 {
@@ -6016,7 +6359,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6028,7 +6371,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6041,7 +6384,7 @@ func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand_Detach.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand_Detach) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{16, 2}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17, 2}
 }
 
 func (x *ReceiveCommand_Detach) GetAttachmentId() uint64 {
@@ -6070,7 +6413,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6082,7 +6425,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6095,7 +6438,7 @@ func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_Attached.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_Attached) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *ReceiveEvent_Attached) GetAckFloor() uint64 {
@@ -6139,7 +6482,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6151,7 +6494,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6164,7 +6507,7 @@ func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_AckConfirmed.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_AckConfirmed) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 1}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 1}
 }
 
 func (x *ReceiveEvent_AckConfirmed) GetAckFloor() uint64 {
@@ -6191,7 +6534,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6203,7 +6546,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6216,7 +6559,7 @@ func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_QueueEmpty.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_QueueEmpty) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 2}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 2}
 }
 
 // Reports an invalid command, which had no effect. The stream and its attachments stay open. The
@@ -6235,7 +6578,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6247,7 +6590,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6260,7 +6603,7 @@ func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_CommandRefused.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_CommandRefused) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 3}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 3}
 }
 
 func (x *ReceiveEvent_CommandRefused) GetCode() int32 {
@@ -6304,7 +6647,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6316,7 +6659,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6329,7 +6672,7 @@ func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_Closed.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_Closed) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 4}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 4}
 }
 
 func (x *ReceiveEvent_Closed) GetCode() int32 {
@@ -6382,7 +6725,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6394,7 +6737,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6407,7 +6750,7 @@ func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry_Alert.ProtoReflect.Descriptor instead.
 func (*PushEntry_Alert) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 0}
 }
 
 func (x *PushEntry_Alert) GetSenderId() string {
@@ -6441,7 +6784,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1b\n" +
 	"\tmime_type\x18\x03 \x01(\tR\bmimeType\x12\x16\n" +
-	"\x06sha256\x18\x04 \x01(\fR\x06sha256\"\xad\x04\n" +
+	"\x06sha256\x18\x04 \x01(\fR\x06sha256\"\xf0\x04\n" +
 	"\aMessage\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -6458,15 +6801,30 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"clientTime\x12'\n" +
 	"\x0frequest_receipt\x18\v \x01(\bR\x0erequestReceipt\x12-\n" +
 	"\x05event\x18\f \x01(\v2\x17.kvraft.v1.MessageEventR\x05event\x127\n" +
-	"\tedit_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\beditTimeB\r\n" +
-	"\vdestination\"\xae\x05\n" +
+	"\tedit_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\x12A\n" +
+	"\x0edisappear_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rdisappearTimeB\r\n" +
+	"\vdestination\"\xae\t\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
 	"\x04read\x18\x03 \x01(\v2\x1c.kvraft.v1.MessageEvent.ReadH\x00R\x04read\x12D\n" +
 	"\n" +
 	"membership\x18\x04 \x01(\v2\".kvraft.v1.MessageEvent.MembershipH\x00R\n" +
-	"membership\x1aC\n" +
+	"membership\x12G\n" +
+	"\vsynchronize\x18\x05 \x01(\v2#.kvraft.v1.MessageEvent.SynchronizeH\x00R\vsynchronize\x12H\n" +
+	"\fgroup_update\x18\x06 \x01(\v2#.kvraft.v1.MessageEvent.GroupUpdateH\x00R\vgroupUpdate\x12=\n" +
+	"\bsettings\x18\a \x01(\v2\x1f.kvraft.v1.ConversationSettingsH\x00R\bsettings\x12;\n" +
+	"\acleared\x18\b \x01(\v2\x1f.kvraft.v1.MessageEvent.ClearedH\x00R\acleared\x1a|\n" +
+	"\vSynchronize\x12\x19\n" +
+	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
+	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12%\n" +
+	"\x0eafter_revision\x18\x03 \x01(\x04R\rafterRevisionB\x0e\n" +
+	"\fconversation\x1a;\n" +
+	"\vGroupUpdate\x12\x16\n" +
+	"\x06fields\x18\x01 \x03(\tR\x06fields\x12\x14\n" +
+	"\x05title\x18\x02 \x01(\tR\x05title\x1a4\n" +
+	"\aCleared\x12)\n" +
+	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1aC\n" +
 	"\x06Target\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1a\n" +
@@ -6485,7 +6843,11 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n" +
 	"\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n" +
 	"\x10GROUP_ROLE_OWNER\x10\x03B\a\n" +
-	"\x05event\"_\n" +
+	"\x05event\"\x95\x01\n" +
+	"\x14ConversationSettings\x129\n" +
+	"\n" +
+	"mute_until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tmuteUntil\x12B\n" +
+	"\x0fdisappear_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\"_\n" +
 	"\rDevicePayload\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x18\n" +
@@ -6638,7 +7000,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1b\n" +
 	"\tleader_id\x18\x04 \x01(\x04R\bleaderId\x12%\n" +
 	"\x0eleader_address\x18\x05 \x01(\tR\rleaderAddressB\a\n" +
-	"\x05event\"\xc7\x02\n" +
+	"\x05event\"\xe5\x02\n" +
 	"\bDelivery\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12,\n" +
 	"\amessage\x18\x02 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12;\n" +
@@ -6649,7 +7011,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vredelivered\x18\x06 \x01(\bR\vredelivered\x12;\n" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12)\n" +
-	"\x06unread\x18\b \x01(\v2\x11.kvraft.v1.UnreadR\x06unread\"C\n" +
+	"\x06unread\x18\b \x01(\v2\x11.kvraft.v1.UnreadR\x06unread\x12\x1c\n" +
+	"\tephemeral\x18\t \x01(\bR\tephemeral\"C\n" +
 	"\x06Unread\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\"\xba\x01\n" +
@@ -6981,7 +7344,7 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                         // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                    // 1: kvraft.v1.MembershipChange
@@ -6993,224 +7356,235 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(*MediaRef)(nil),                         // 7: kvraft.v1.MediaRef
 	(*Message)(nil),                          // 8: kvraft.v1.Message
 	(*MessageEvent)(nil),                     // 9: kvraft.v1.MessageEvent
-	(*DevicePayload)(nil),                    // 10: kvraft.v1.DevicePayload
-	(*Receipt)(nil),                          // 11: kvraft.v1.Receipt
-	(*DeviceResult)(nil),                     // 12: kvraft.v1.DeviceResult
-	(*SendMessageRequest)(nil),               // 13: kvraft.v1.SendMessageRequest
-	(*SendMessageResponse)(nil),              // 14: kvraft.v1.SendMessageResponse
-	(*BatchSendMessagesRequest)(nil),         // 15: kvraft.v1.BatchSendMessagesRequest
-	(*BatchSendMessagesResponse)(nil),        // 16: kvraft.v1.BatchSendMessagesResponse
-	(*SendError)(nil),                        // 17: kvraft.v1.SendError
-	(*EditMessageRequest)(nil),               // 18: kvraft.v1.EditMessageRequest
-	(*EditMessageResponse)(nil),              // 19: kvraft.v1.EditMessageResponse
-	(*DeleteMessageRequest)(nil),             // 20: kvraft.v1.DeleteMessageRequest
-	(*DeleteMessageResponse)(nil),            // 21: kvraft.v1.DeleteMessageResponse
-	(*ReceiveMessagesRequest)(nil),           // 22: kvraft.v1.ReceiveMessagesRequest
-	(*ReceiveCommand)(nil),                   // 23: kvraft.v1.ReceiveCommand
-	(*Nack)(nil),                             // 24: kvraft.v1.Nack
-	(*ReceiveMessagesResponse)(nil),          // 25: kvraft.v1.ReceiveMessagesResponse
-	(*ReceiveEvent)(nil),                     // 26: kvraft.v1.ReceiveEvent
-	(*Delivery)(nil),                         // 27: kvraft.v1.Delivery
-	(*Unread)(nil),                           // 28: kvraft.v1.Unread
-	(*PullMessagesRequest)(nil),              // 29: kvraft.v1.PullMessagesRequest
-	(*PullMessagesResponse)(nil),             // 30: kvraft.v1.PullMessagesResponse
-	(*AcknowledgeMessagesRequest)(nil),       // 31: kvraft.v1.AcknowledgeMessagesRequest
-	(*AcknowledgeMessagesResponse)(nil),      // 32: kvraft.v1.AcknowledgeMessagesResponse
-	(*Queue)(nil),                            // 33: kvraft.v1.Queue
-	(*GetQueueRequest)(nil),                  // 34: kvraft.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),                 // 35: kvraft.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),                // 36: kvraft.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),               // 37: kvraft.v1.ListQueuesResponse
-	(*PurgeQueueRequest)(nil),                // 38: kvraft.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),               // 39: kvraft.v1.PurgeQueueResponse
-	(*DeadLetter)(nil),                       // 40: kvraft.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),           // 41: kvraft.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),          // 42: kvraft.v1.ListDeadLettersResponse
-	(*RedriveDeadLettersRequest)(nil),        // 43: kvraft.v1.RedriveDeadLettersRequest
-	(*RedriveDeadLettersResponse)(nil),       // 44: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersRequest)(nil),         // 45: kvraft.v1.DeleteDeadLettersRequest
-	(*DeleteDeadLettersResponse)(nil),        // 46: kvraft.v1.DeleteDeadLettersResponse
-	(*MarkReadRequest)(nil),                  // 47: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),                 // 48: kvraft.v1.MarkReadResponse
-	(*PushToken)(nil),                        // 49: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),              // 50: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),             // 51: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),           // 52: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),          // 53: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                        // 54: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),          // 55: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),         // 56: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                       // 57: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),    // 58: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),   // 59: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                            // 60: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),               // 61: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),              // 62: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),              // 63: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),             // 64: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),              // 65: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),             // 66: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),            // 67: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),           // 68: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),               // 69: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),              // 70: kvraft.v1.ForgetMediaResponse
-	(*MessageEvent_Target)(nil),              // 71: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                // 72: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Membership)(nil),          // 73: kvraft.v1.MessageEvent.Membership
-	(*BatchSendMessagesResponse_Result)(nil), // 74: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                      // 75: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),            // 76: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),       // 77: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),            // 78: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),            // 79: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),        // 80: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),          // 81: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),      // 82: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),              // 83: kvraft.v1.ReceiveEvent.Closed
-	(*PushEntry_Alert)(nil),                  // 84: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),            // 85: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 86: google.protobuf.Duration
-	(*RequestId)(nil),                        // 87: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                   // 88: kvraft.v1.ResponseHeader
-	(Consistency)(0),                         // 89: kvraft.v1.Consistency
+	(*ConversationSettings)(nil),             // 10: kvraft.v1.ConversationSettings
+	(*DevicePayload)(nil),                    // 11: kvraft.v1.DevicePayload
+	(*Receipt)(nil),                          // 12: kvraft.v1.Receipt
+	(*DeviceResult)(nil),                     // 13: kvraft.v1.DeviceResult
+	(*SendMessageRequest)(nil),               // 14: kvraft.v1.SendMessageRequest
+	(*SendMessageResponse)(nil),              // 15: kvraft.v1.SendMessageResponse
+	(*BatchSendMessagesRequest)(nil),         // 16: kvraft.v1.BatchSendMessagesRequest
+	(*BatchSendMessagesResponse)(nil),        // 17: kvraft.v1.BatchSendMessagesResponse
+	(*SendError)(nil),                        // 18: kvraft.v1.SendError
+	(*EditMessageRequest)(nil),               // 19: kvraft.v1.EditMessageRequest
+	(*EditMessageResponse)(nil),              // 20: kvraft.v1.EditMessageResponse
+	(*DeleteMessageRequest)(nil),             // 21: kvraft.v1.DeleteMessageRequest
+	(*DeleteMessageResponse)(nil),            // 22: kvraft.v1.DeleteMessageResponse
+	(*ReceiveMessagesRequest)(nil),           // 23: kvraft.v1.ReceiveMessagesRequest
+	(*ReceiveCommand)(nil),                   // 24: kvraft.v1.ReceiveCommand
+	(*Nack)(nil),                             // 25: kvraft.v1.Nack
+	(*ReceiveMessagesResponse)(nil),          // 26: kvraft.v1.ReceiveMessagesResponse
+	(*ReceiveEvent)(nil),                     // 27: kvraft.v1.ReceiveEvent
+	(*Delivery)(nil),                         // 28: kvraft.v1.Delivery
+	(*Unread)(nil),                           // 29: kvraft.v1.Unread
+	(*PullMessagesRequest)(nil),              // 30: kvraft.v1.PullMessagesRequest
+	(*PullMessagesResponse)(nil),             // 31: kvraft.v1.PullMessagesResponse
+	(*AcknowledgeMessagesRequest)(nil),       // 32: kvraft.v1.AcknowledgeMessagesRequest
+	(*AcknowledgeMessagesResponse)(nil),      // 33: kvraft.v1.AcknowledgeMessagesResponse
+	(*Queue)(nil),                            // 34: kvraft.v1.Queue
+	(*GetQueueRequest)(nil),                  // 35: kvraft.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),                 // 36: kvraft.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),                // 37: kvraft.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),               // 38: kvraft.v1.ListQueuesResponse
+	(*PurgeQueueRequest)(nil),                // 39: kvraft.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),               // 40: kvraft.v1.PurgeQueueResponse
+	(*DeadLetter)(nil),                       // 41: kvraft.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),           // 42: kvraft.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),          // 43: kvraft.v1.ListDeadLettersResponse
+	(*RedriveDeadLettersRequest)(nil),        // 44: kvraft.v1.RedriveDeadLettersRequest
+	(*RedriveDeadLettersResponse)(nil),       // 45: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersRequest)(nil),         // 46: kvraft.v1.DeleteDeadLettersRequest
+	(*DeleteDeadLettersResponse)(nil),        // 47: kvraft.v1.DeleteDeadLettersResponse
+	(*MarkReadRequest)(nil),                  // 48: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),                 // 49: kvraft.v1.MarkReadResponse
+	(*PushToken)(nil),                        // 50: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),              // 51: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),             // 52: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),           // 53: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),          // 54: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                        // 55: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),          // 56: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),         // 57: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                       // 58: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),    // 59: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),   // 60: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                            // 61: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),               // 62: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),              // 63: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),              // 64: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),             // 65: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),              // 66: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),             // 67: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),            // 68: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),           // 69: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),               // 70: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),              // 71: kvraft.v1.ForgetMediaResponse
+	(*MessageEvent_Synchronize)(nil),         // 72: kvraft.v1.MessageEvent.Synchronize
+	(*MessageEvent_GroupUpdate)(nil),         // 73: kvraft.v1.MessageEvent.GroupUpdate
+	(*MessageEvent_Cleared)(nil),             // 74: kvraft.v1.MessageEvent.Cleared
+	(*MessageEvent_Target)(nil),              // 75: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                // 76: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Membership)(nil),          // 77: kvraft.v1.MessageEvent.Membership
+	(*BatchSendMessagesResponse_Result)(nil), // 78: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                      // 79: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),            // 80: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),       // 81: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),            // 82: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),            // 83: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),        // 84: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),          // 85: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),      // 86: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),              // 87: kvraft.v1.ReceiveEvent.Closed
+	(*PushEntry_Alert)(nil),                  // 88: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),            // 89: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 90: google.protobuf.Duration
+	(*RequestId)(nil),                        // 91: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                   // 92: kvraft.v1.ResponseHeader
+	(Consistency)(0),                         // 93: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
 	7,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	85,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	89,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
 	9,   // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	85,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	71,  // 5: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	71,  // 6: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	72,  // 7: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	73,  // 8: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	85,  // 9: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
-	8,   // 10: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	85,  // 11: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	86,  // 12: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	85,  // 13: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
-	2,   // 14: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	87,  // 15: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	10,  // 16: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	88,  // 17: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	85,  // 18: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
-	3,   // 19: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
-	12,  // 20: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
-	13,  // 21: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	87,  // 22: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 23: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	74,  // 24: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	75,  // 25: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
-	10,  // 26: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	87,  // 27: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 28: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	85,  // 29: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	87,  // 30: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 31: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	23,  // 32: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	76,  // 33: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	77,  // 34: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	78,  // 35: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	86,  // 36: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
-	26,  // 37: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	79,  // 38: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
-	27,  // 39: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	80,  // 40: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	81,  // 41: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	83,  // 42: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	82,  // 43: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
-	8,   // 44: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	85,  // 45: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	85,  // 46: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	28,  // 47: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	86,  // 48: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	88,  // 49: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27,  // 50: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	24,  // 51: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	87,  // 52: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 53: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	89,  // 54: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	88,  // 55: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33,  // 56: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	89,  // 57: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	88,  // 58: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33,  // 59: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	87,  // 60: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 61: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	8,   // 62: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	85,  // 63: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	89,  // 64: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	88,  // 65: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40,  // 66: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	87,  // 67: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 68: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	87,  // 69: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 70: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	87,  // 71: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 72: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	49,  // 73: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	87,  // 74: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 75: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	87,  // 76: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 77: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	49,  // 78: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	85,  // 79: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	84,  // 80: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	86,  // 81: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	86,  // 82: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	87,  // 83: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 84: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	54,  // 85: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	4,   // 86: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	86,  // 87: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	57,  // 88: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	87,  // 89: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 90: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	7,   // 91: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	85,  // 92: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	85,  // 93: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	87,  // 94: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	88,  // 95: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	60,  // 96: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	6,   // 97: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	60,  // 98: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	1,   // 99: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	5,   // 100: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	14,  // 101: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	17,  // 102: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	24,  // 103: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 104: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	13,  // 105: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	15,  // 106: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	18,  // 107: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	20,  // 108: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	22,  // 109: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	29,  // 110: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	31,  // 111: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	34,  // 112: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	36,  // 113: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	38,  // 114: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	41,  // 115: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	43,  // 116: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	45,  // 117: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	14,  // 118: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	16,  // 119: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	19,  // 120: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	21,  // 121: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	25,  // 122: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	30,  // 123: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	32,  // 124: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	35,  // 125: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	37,  // 126: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	39,  // 127: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	42,  // 128: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	44,  // 129: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	46,  // 130: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	118, // [118:131] is the sub-list for method output_type
-	105, // [105:118] is the sub-list for method input_type
-	105, // [105:105] is the sub-list for extension type_name
-	105, // [105:105] is the sub-list for extension extendee
-	0,   // [0:105] is the sub-list for field type_name
+	89,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	89,  // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	75,  // 6: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	75,  // 7: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	76,  // 8: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	77,  // 9: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	72,  // 10: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	73,  // 11: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	10,  // 12: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
+	74,  // 13: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	89,  // 14: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	90,  // 15: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	89,  // 16: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	8,   // 17: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
+	89,  // 18: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	90,  // 19: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	89,  // 20: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	2,   // 21: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
+	91,  // 22: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	11,  // 23: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	92,  // 24: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	89,  // 25: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	3,   // 26: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
+	13,  // 27: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
+	14,  // 28: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
+	91,  // 29: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 30: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	78,  // 31: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	79,  // 32: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	11,  // 33: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	91,  // 34: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 35: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	89,  // 36: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	91,  // 37: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 38: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	24,  // 39: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
+	80,  // 40: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	81,  // 41: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	82,  // 42: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	90,  // 43: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	27,  // 44: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
+	83,  // 45: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	28,  // 46: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
+	84,  // 47: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	85,  // 48: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	87,  // 49: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	86,  // 50: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	8,   // 51: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
+	89,  // 52: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	89,  // 53: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	29,  // 54: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
+	90,  // 55: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	92,  // 56: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28,  // 57: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	25,  // 58: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	91,  // 59: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 60: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 61: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	92,  // 62: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34,  // 63: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	93,  // 64: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	92,  // 65: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34,  // 66: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	91,  // 67: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 68: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	8,   // 69: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	89,  // 70: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	93,  // 71: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	92,  // 72: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41,  // 73: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	91,  // 74: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 75: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	91,  // 76: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 77: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	91,  // 78: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 79: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	50,  // 80: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	91,  // 81: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 82: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	91,  // 83: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 84: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	50,  // 85: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	89,  // 86: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	88,  // 87: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	90,  // 88: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	90,  // 89: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	91,  // 90: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 91: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	55,  // 92: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	4,   // 93: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	90,  // 94: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	58,  // 95: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	91,  // 96: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 97: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	7,   // 98: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	89,  // 99: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	89,  // 100: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	91,  // 101: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	92,  // 102: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	61,  // 103: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	6,   // 104: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	61,  // 105: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	1,   // 106: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	5,   // 107: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	15,  // 108: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	18,  // 109: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	25,  // 110: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	0,   // 111: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	14,  // 112: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	16,  // 113: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	19,  // 114: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	21,  // 115: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	23,  // 116: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	30,  // 117: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	32,  // 118: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	35,  // 119: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	37,  // 120: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	39,  // 121: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	42,  // 122: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	44,  // 123: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	46,  // 124: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	15,  // 125: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	17,  // 126: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	20,  // 127: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	22,  // 128: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	26,  // 129: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	31,  // 130: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	33,  // 131: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	36,  // 132: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	38,  // 133: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	40,  // 134: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	43,  // 135: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	45,  // 136: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	47,  // 137: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	125, // [125:138] is the sub-list for method output_type
+	112, // [112:125] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -7229,25 +7603,29 @@ func file_kvraft_v1_message_proto_init() {
 		(*MessageEvent_Deleted)(nil),
 		(*MessageEvent_Read_)(nil),
 		(*MessageEvent_Membership_)(nil),
+		(*MessageEvent_Synchronize_)(nil),
+		(*MessageEvent_GroupUpdate_)(nil),
+		(*MessageEvent_Settings)(nil),
+		(*MessageEvent_Cleared_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[6].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[7].OneofWrappers = []any{
 		(*SendMessageRequest_ExpireTime)(nil),
 		(*SendMessageRequest_Ttl)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[11].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[12].OneofWrappers = []any{
 		(*EditMessageRequest_UserId)(nil),
 		(*EditMessageRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[13].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[14].OneofWrappers = []any{
 		(*DeleteMessageRequest_UserId)(nil),
 		(*DeleteMessageRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[16].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[17].OneofWrappers = []any{
 		(*ReceiveCommand_Attach_)(nil),
 		(*ReceiveCommand_Acknowledge_)(nil),
 		(*ReceiveCommand_Detach_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[19].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[20].OneofWrappers = []any{
 		(*ReceiveEvent_Attached_)(nil),
 		(*ReceiveEvent_Delivery)(nil),
 		(*ReceiveEvent_AckConfirmed_)(nil),
@@ -7255,11 +7633,15 @@ func file_kvraft_v1_message_proto_init() {
 		(*ReceiveEvent_Closed_)(nil),
 		(*ReceiveEvent_CommandRefused_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[40].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[41].OneofWrappers = []any{
 		(*MarkReadRequest_PeerId)(nil),
 		(*MarkReadRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[67].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[65].OneofWrappers = []any{
+		(*MessageEvent_Synchronize_PeerId)(nil),
+		(*MessageEvent_Synchronize_GroupId)(nil),
+	}
+	file_kvraft_v1_message_proto_msgTypes[71].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -7269,7 +7651,7 @@ func file_kvraft_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   78,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

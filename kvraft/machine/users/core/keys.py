@@ -31,6 +31,7 @@
     0a <due> <S>                                slots by their earliest deadline
     0b <lease> <S>                              the slots in which a lease has sessions
     0c 00                                       whether auth is enabled
+    0c 00 q                                     the cluster's quotas
     0c 01 <role>                                its grants
     0c 02 <principal>                           its roles
     0c 03 <sha256>                              the token with this digest
@@ -488,6 +489,8 @@ AUDIT = (_AUDIT, prefix_end(_AUDIT))
 
 AUTH = _AUTH
 """The key of the row that records whether auth is enabled."""
+QUOTAS = _AUTH + b"q"
+"""Among the auth rows, because every cell has a copy of those."""
 ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))
 TOKENS = (_TOKEN, prefix_end(_TOKEN))
