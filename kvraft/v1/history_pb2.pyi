@@ -53,6 +53,8 @@ from kvraft.v1.message_pb2 import DeleteDeadLettersRequest as DeleteDeadLettersR
 from kvraft.v1.message_pb2 import DeleteDeadLettersResponse as DeleteDeadLettersResponse
 from kvraft.v1.message_pb2 import MarkReadRequest as MarkReadRequest
 from kvraft.v1.message_pb2 import MarkReadResponse as MarkReadResponse
+from kvraft.v1.message_pb2 import ClearConversationRequest as ClearConversationRequest
+from kvraft.v1.message_pb2 import ClearConversationResponse as ClearConversationResponse
 from kvraft.v1.message_pb2 import PushToken as PushToken
 from kvraft.v1.message_pb2 import SetPushTokenRequest as SetPushTokenRequest
 from kvraft.v1.message_pb2 import SetPushTokenResponse as SetPushTokenResponse
@@ -135,20 +137,22 @@ class HistoryEntry(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., message: _Optional[_Union[_message_pb2.Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class Conversation(_message.Message):
-    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision", "unavailable")
+    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision", "unavailable", "settings")
     PEER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     LAST_ENTRY_FIELD_NUMBER: _ClassVar[int]
     UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
     READ_REVISION_FIELD_NUMBER: _ClassVar[int]
     UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
     peer_id: str
     group_id: str
     last_entry: HistoryEntry
     unread_count: int
     read_revision: int
     unavailable: bool
-    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ...) -> None: ...
+    settings: _message_pb2.ConversationSettings
+    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ...) -> None: ...
 
 class ReadMarker(_message.Message):
     __slots__ = ("user_id", "read_revision")

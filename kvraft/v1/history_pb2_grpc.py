@@ -62,6 +62,11 @@ class HistoryServiceStub:
                 request_serializer=kvraft_dot_v1_dot_message__pb2.MarkReadRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_message__pb2.MarkReadResponse.FromString,
                 _registered_method=True)
+        self.ClearConversation = channel.unary_unary(
+                '/kvraft.v1.HistoryService/ClearConversation',
+                request_serializer=kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.FromString,
+                _registered_method=True)
 
 
 class HistoryServiceServicer:
@@ -110,6 +115,16 @@ class HistoryServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ClearConversation(self, request, context):
+        """Removes a conversation's entries from one user's history, and the queued copies of those
+        messages from that user's devices. Other participants keep theirs, and later messages appear as
+        usual. The user's other devices receive a `cleared` event. Clearing a conversation without
+        history succeeds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_HistoryServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -137,6 +152,11 @@ def add_HistoryServiceServicer_to_server(servicer, server):
                     servicer.MarkRead,
                     request_deserializer=kvraft_dot_v1_dot_message__pb2.MarkReadRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_message__pb2.MarkReadResponse.SerializeToString,
+            ),
+            'ClearConversation': grpc.unary_unary_rpc_method_handler(
+                    servicer.ClearConversation,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -276,6 +296,33 @@ class HistoryService:
             '/kvraft.v1.HistoryService/MarkRead',
             kvraft_dot_v1_dot_message__pb2.MarkReadRequest.SerializeToString,
             kvraft_dot_v1_dot_message__pb2.MarkReadResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ClearConversation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.HistoryService/ClearConversation',
+            kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.FromString,
             options,
             channel_credentials,
             insecure,

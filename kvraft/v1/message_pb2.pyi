@@ -816,6 +816,30 @@ class MarkReadResponse(_message.Message):
     unread_count: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., read_revision: _Optional[int] = ..., unread_count: _Optional[int] = ...) -> None: ...
 
+class ClearConversationRequest(_message.Message):
+    __slots__ = ("user_id", "peer_id", "group_id", "through_revision", "device_id", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    peer_id: str
+    group_id: str
+    through_revision: int
+    device_id: str
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., through_revision: _Optional[int] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class ClearConversationResponse(_message.Message):
+    __slots__ = ("header", "through_revision")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    through_revision: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., through_revision: _Optional[int] = ...) -> None: ...
+
 class PushToken(_message.Message):
     __slots__ = ("provider", "token")
     PROVIDER_FIELD_NUMBER: _ClassVar[int]

@@ -174,7 +174,9 @@ type Conversation struct {
 	ReadRevision uint64 `protobuf:"varint,5,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
 	// In a list, whether the group's cell is unavailable. `last_entry` is then unset, and `unread_count`
 	// may be too high, because it includes deleted and expired entries and membership events.
-	Unavailable   bool `protobuf:"varint,6,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
+	Unavailable bool `protobuf:"varint,6,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
+	// The user's settings for this conversation. Unset if they have none.
+	Settings      *ConversationSettings `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +262,13 @@ func (x *Conversation) GetUnavailable() bool {
 		return x.Unavailable
 	}
 	return false
+}
+
+func (x *Conversation) GetSettings() *ConversationSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 type isConversation_Conversation interface {
@@ -1060,7 +1069,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12;\n" +
 	"\vaccept_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"acceptTime\x12\x18\n" +
-	"\adeleted\x18\x04 \x01(\bR\adeleted\"\xf8\x01\n" +
+	"\adeleted\x18\x04 \x01(\bR\adeleted\"\xb5\x02\n" +
 	"\fConversation\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x126\n" +
@@ -1068,7 +1077,8 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"last_entry\x18\x03 \x01(\v2\x17.kvraft.v1.HistoryEntryR\tlastEntry\x12!\n" +
 	"\funread_count\x18\x04 \x01(\x04R\vunreadCount\x12#\n" +
 	"\rread_revision\x18\x05 \x01(\x04R\freadRevision\x12 \n" +
-	"\vunavailable\x18\x06 \x01(\bR\vunavailableB\x0e\n" +
+	"\vunavailable\x18\x06 \x01(\bR\vunavailable\x12;\n" +
+	"\bsettings\x18\a \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
 	"\fconversation\"J\n" +
 	"\n" +
 	"ReadMarker\x12\x17\n" +
@@ -1129,7 +1139,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +
-	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\xa4\x04\n" +
+	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\x99\x05\n" +
 	"\x0eHistoryService\x12t\n" +
 	"\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12n\n" +
@@ -1140,7 +1150,9 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\vListHistory\x12\x1d.kvraft.v1.ListHistoryRequest\x1a\x1e.kvraft.v1.ListHistoryResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12[\n" +
 	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02B3\n" +
+	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02\x12s\n" +
+	"\x11ClearConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x02 \x02(\x03B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
 
 var (
@@ -1172,43 +1184,49 @@ var file_kvraft_v1_history_proto_goTypes = []any{
 	(*ListHistoryResponse)(nil),       // 11: kvraft.v1.ListHistoryResponse
 	(*Message)(nil),                   // 12: kvraft.v1.Message
 	(*timestamppb.Timestamp)(nil),     // 13: google.protobuf.Timestamp
-	(Consistency)(0),                  // 14: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),            // 15: kvraft.v1.ResponseHeader
-	(*MarkReadRequest)(nil),           // 16: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),          // 17: kvraft.v1.MarkReadResponse
+	(*ConversationSettings)(nil),      // 14: kvraft.v1.ConversationSettings
+	(Consistency)(0),                  // 15: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),            // 16: kvraft.v1.ResponseHeader
+	(*MarkReadRequest)(nil),           // 17: kvraft.v1.MarkReadRequest
+	(*ClearConversationRequest)(nil),  // 18: kvraft.v1.ClearConversationRequest
+	(*MarkReadResponse)(nil),          // 19: kvraft.v1.MarkReadResponse
+	(*ClearConversationResponse)(nil), // 20: kvraft.v1.ClearConversationResponse
 }
 var file_kvraft_v1_history_proto_depIdxs = []int32{
 	12, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
 	13, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
 	1,  // 2: kvraft.v1.Conversation.last_entry:type_name -> kvraft.v1.HistoryEntry
-	14, // 3: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
-	15, // 4: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 5: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
-	14, // 6: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
-	15, // 7: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 8: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
-	3,  // 9: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
-	14, // 10: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
-	15, // 11: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 12: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
-	14, // 13: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
-	15, // 14: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 15: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
-	4,  // 16: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
-	6,  // 17: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
-	8,  // 18: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
-	10, // 19: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
-	16, // 20: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
-	5,  // 21: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
-	7,  // 22: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
-	9,  // 23: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
-	11, // 24: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
-	17, // 25: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
-	21, // [21:26] is the sub-list for method output_type
-	16, // [16:21] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	14, // 3: kvraft.v1.Conversation.settings:type_name -> kvraft.v1.ConversationSettings
+	15, // 4: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
+	16, // 5: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 6: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
+	15, // 7: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
+	16, // 8: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 9: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
+	3,  // 10: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
+	15, // 11: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
+	16, // 12: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 13: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
+	15, // 14: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
+	16, // 15: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 16: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
+	4,  // 17: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
+	6,  // 18: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
+	8,  // 19: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
+	10, // 20: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
+	17, // 21: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
+	18, // 22: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
+	5,  // 23: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
+	7,  // 24: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
+	9,  // 25: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
+	11, // 26: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
+	19, // 27: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
+	20, // 28: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
+	23, // [23:29] is the sub-list for method output_type
+	17, // [17:23] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_history_proto_init() }

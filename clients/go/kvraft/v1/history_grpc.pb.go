@@ -30,6 +30,7 @@ const (
 	HistoryService_GetUnreadTotal_FullMethodName    = "/kvraft.v1.HistoryService/GetUnreadTotal"
 	HistoryService_ListHistory_FullMethodName       = "/kvraft.v1.HistoryService/ListHistory"
 	HistoryService_MarkRead_FullMethodName          = "/kvraft.v1.HistoryService/MarkRead"
+	HistoryService_ClearConversation_FullMethodName = "/kvraft.v1.HistoryService/ClearConversation"
 )
 
 // HistoryServiceClient is the client API for HistoryService service.
@@ -55,6 +56,11 @@ type HistoryServiceClient interface {
 	// `read` event, and so do the senders of the newly read messages, as a read receipt. If the user
 	// has no history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
 	MarkRead(ctx context.Context, in *MarkReadRequest, opts ...grpc.CallOption) (*MarkReadResponse, error)
+	// Removes a conversation's entries from one user's history, and the queued copies of those
+	// messages from that user's devices. Other participants keep theirs, and later messages appear as
+	// usual. The user's other devices receive a `cleared` event. Clearing a conversation without
+	// history succeeds.
+	ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error)
 }
 
 type historyServiceClient struct {
@@ -115,6 +121,16 @@ func (c *historyServiceClient) MarkRead(ctx context.Context, in *MarkReadRequest
 	return out, nil
 }
 
+func (c *historyServiceClient) ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClearConversationResponse)
+	err := c.cc.Invoke(ctx, HistoryService_ClearConversation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HistoryServiceServer is the server API for HistoryService service.
 // All implementations must embed UnimplementedHistoryServiceServer
 // for forward compatibility.
@@ -138,6 +154,11 @@ type HistoryServiceServer interface {
 	// `read` event, and so do the senders of the newly read messages, as a read receipt. If the user
 	// has no history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
 	MarkRead(context.Context, *MarkReadRequest) (*MarkReadResponse, error)
+	// Removes a conversation's entries from one user's history, and the queued copies of those
+	// messages from that user's devices. Other participants keep theirs, and later messages appear as
+	// usual. The user's other devices receive a `cleared` event. Clearing a conversation without
+	// history succeeds.
+	ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error)
 	mustEmbedUnimplementedHistoryServiceServer()
 }
 
@@ -162,6 +183,9 @@ func (UnimplementedHistoryServiceServer) ListHistory(context.Context, *ListHisto
 }
 func (UnimplementedHistoryServiceServer) MarkRead(context.Context, *MarkReadRequest) (*MarkReadResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MarkRead not implemented")
+}
+func (UnimplementedHistoryServiceServer) ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClearConversation not implemented")
 }
 func (UnimplementedHistoryServiceServer) mustEmbedUnimplementedHistoryServiceServer() {}
 func (UnimplementedHistoryServiceServer) testEmbeddedByValue()                        {}
@@ -274,6 +298,24 @@ func _HistoryService_MarkRead_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HistoryService_ClearConversation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClearConversationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServiceServer).ClearConversation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HistoryService_ClearConversation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServiceServer).ClearConversation(ctx, req.(*ClearConversationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // HistoryService_ServiceDesc is the grpc.ServiceDesc for HistoryService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -300,6 +342,10 @@ var HistoryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MarkRead",
 			Handler:    _HistoryService_MarkRead_Handler,
+		},
+		{
+			MethodName: "ClearConversation",
+			Handler:    _HistoryService_ClearConversation_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

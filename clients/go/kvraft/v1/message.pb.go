@@ -470,7 +470,7 @@ func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateUploadCommand_Step.Descriptor instead.
 func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61, 0}
 }
 
 // A reference to an externally stored file.
@@ -4310,6 +4310,185 @@ func (x *MarkReadResponse) GetUnreadCount() uint64 {
 	return 0
 }
 
+// Request for ClearConversation.
+type ClearConversationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user whose conversation it is.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// The other side of the conversation.
+	//
+	// Types that are valid to be assigned to Conversation:
+	//
+	//	*ClearConversationRequest_PeerId
+	//	*ClearConversationRequest_GroupId
+	Conversation isClearConversationRequest_Conversation `protobuf_oneof:"conversation"`
+	// Removes the entries up to and including this revision (default: all). Pass the newest revision
+	// on screen to keep a message that arrives meanwhile.
+	ThroughRevision uint64 `protobuf:"varint,4,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
+	// Optional ID of the device on which the user cleared it. It receives no event.
+	DeviceId string `protobuf:"bytes,5,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClearConversationRequest) Reset() {
+	*x = ClearConversationRequest{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClearConversationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClearConversationRequest) ProtoMessage() {}
+
+func (x *ClearConversationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClearConversationRequest.ProtoReflect.Descriptor instead.
+func (*ClearConversationRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *ClearConversationRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *ClearConversationRequest) GetConversation() isClearConversationRequest_Conversation {
+	if x != nil {
+		return x.Conversation
+	}
+	return nil
+}
+
+func (x *ClearConversationRequest) GetPeerId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*ClearConversationRequest_PeerId); ok {
+			return x.PeerId
+		}
+	}
+	return ""
+}
+
+func (x *ClearConversationRequest) GetGroupId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*ClearConversationRequest_GroupId); ok {
+			return x.GroupId
+		}
+	}
+	return ""
+}
+
+func (x *ClearConversationRequest) GetThroughRevision() uint64 {
+	if x != nil {
+		return x.ThroughRevision
+	}
+	return 0
+}
+
+func (x *ClearConversationRequest) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+func (x *ClearConversationRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+type isClearConversationRequest_Conversation interface {
+	isClearConversationRequest_Conversation()
+}
+
+type ClearConversationRequest_PeerId struct {
+	// ID of the other user.
+	PeerId string `protobuf:"bytes,2,opt,name=peer_id,json=peerId,proto3,oneof"`
+}
+
+type ClearConversationRequest_GroupId struct {
+	// ID of the group.
+	GroupId string `protobuf:"bytes,3,opt,name=group_id,json=groupId,proto3,oneof"`
+}
+
+func (*ClearConversationRequest_PeerId) isClearConversationRequest_Conversation() {}
+
+func (*ClearConversationRequest_GroupId) isClearConversationRequest_Conversation() {}
+
+// Response from ClearConversation.
+type ClearConversationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the write, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Revision of the newest message that was removed, or 0 if there was none.
+	ThroughRevision uint64 `protobuf:"varint,2,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ClearConversationResponse) Reset() {
+	*x = ClearConversationResponse{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClearConversationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClearConversationResponse) ProtoMessage() {}
+
+func (x *ClearConversationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClearConversationResponse.ProtoReflect.Descriptor instead.
+func (*ClearConversationResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ClearConversationResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ClearConversationResponse) GetThroughRevision() uint64 {
+	if x != nil {
+		return x.ThroughRevision
+	}
+	return 0
+}
+
 // The address of a device at a push provider.
 type PushToken struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4323,7 +4502,7 @@ type PushToken struct {
 
 func (x *PushToken) Reset() {
 	*x = PushToken{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4335,7 +4514,7 @@ func (x *PushToken) String() string {
 func (*PushToken) ProtoMessage() {}
 
 func (x *PushToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4348,7 +4527,7 @@ func (x *PushToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushToken.ProtoReflect.Descriptor instead.
 func (*PushToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PushToken) GetProvider() string {
@@ -4382,7 +4561,7 @@ type SetPushTokenRequest struct {
 
 func (x *SetPushTokenRequest) Reset() {
 	*x = SetPushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4394,7 +4573,7 @@ func (x *SetPushTokenRequest) String() string {
 func (*SetPushTokenRequest) ProtoMessage() {}
 
 func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4407,7 +4586,7 @@ func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenRequest.ProtoReflect.Descriptor instead.
 func (*SetPushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetPushTokenRequest) GetUserId() string {
@@ -4449,7 +4628,7 @@ type SetPushTokenResponse struct {
 
 func (x *SetPushTokenResponse) Reset() {
 	*x = SetPushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +4640,7 @@ func (x *SetPushTokenResponse) String() string {
 func (*SetPushTokenResponse) ProtoMessage() {}
 
 func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +4653,7 @@ func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenResponse.ProtoReflect.Descriptor instead.
 func (*SetPushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetPushTokenResponse) GetHeader() *ResponseHeader {
@@ -4499,7 +4678,7 @@ type DeletePushTokenRequest struct {
 
 func (x *DeletePushTokenRequest) Reset() {
 	*x = DeletePushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +4690,7 @@ func (x *DeletePushTokenRequest) String() string {
 func (*DeletePushTokenRequest) ProtoMessage() {}
 
 func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4524,7 +4703,7 @@ func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeletePushTokenRequest) GetUserId() string {
@@ -4561,7 +4740,7 @@ type DeletePushTokenResponse struct {
 
 func (x *DeletePushTokenResponse) Reset() {
 	*x = DeletePushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4573,7 +4752,7 @@ func (x *DeletePushTokenResponse) String() string {
 func (*DeletePushTokenResponse) ProtoMessage() {}
 
 func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4586,7 +4765,7 @@ func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeletePushTokenResponse) GetHeader() *ResponseHeader {
@@ -4629,7 +4808,7 @@ type PushEntry struct {
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4641,7 +4820,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4654,7 +4833,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PushEntry) GetUserId() string {
@@ -4730,7 +4909,7 @@ type LeasePushEntriesRequest struct {
 
 func (x *LeasePushEntriesRequest) Reset() {
 	*x = LeasePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4742,7 +4921,7 @@ func (x *LeasePushEntriesRequest) String() string {
 func (*LeasePushEntriesRequest) ProtoMessage() {}
 
 func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4755,7 +4934,7 @@ func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LeasePushEntriesRequest) GetMaxEntries() uint32 {
@@ -4799,7 +4978,7 @@ type LeasePushEntriesResponse struct {
 
 func (x *LeasePushEntriesResponse) Reset() {
 	*x = LeasePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4811,7 +4990,7 @@ func (x *LeasePushEntriesResponse) String() string {
 func (*LeasePushEntriesResponse) ProtoMessage() {}
 
 func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +5003,7 @@ func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LeasePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -4860,7 +5039,7 @@ type PushResult struct {
 
 func (x *PushResult) Reset() {
 	*x = PushResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +5051,7 @@ func (x *PushResult) String() string {
 func (*PushResult) ProtoMessage() {}
 
 func (x *PushResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +5064,7 @@ func (x *PushResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResult.ProtoReflect.Descriptor instead.
 func (*PushResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PushResult) GetUserId() string {
@@ -4936,7 +5115,7 @@ type AcknowledgePushEntriesRequest struct {
 
 func (x *AcknowledgePushEntriesRequest) Reset() {
 	*x = AcknowledgePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4948,7 +5127,7 @@ func (x *AcknowledgePushEntriesRequest) String() string {
 func (*AcknowledgePushEntriesRequest) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4961,7 +5140,7 @@ func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AcknowledgePushEntriesRequest) GetResults() []*PushResult {
@@ -4991,7 +5170,7 @@ type AcknowledgePushEntriesResponse struct {
 
 func (x *AcknowledgePushEntriesResponse) Reset() {
 	*x = AcknowledgePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5182,7 @@ func (x *AcknowledgePushEntriesResponse) String() string {
 func (*AcknowledgePushEntriesResponse) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5195,7 @@ func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AcknowledgePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -5056,7 +5235,7 @@ type Media struct {
 
 func (x *Media) Reset() {
 	*x = Media{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5068,7 +5247,7 @@ func (x *Media) String() string {
 func (*Media) ProtoMessage() {}
 
 func (x *Media) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5081,7 +5260,7 @@ func (x *Media) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Media.ProtoReflect.Descriptor instead.
 func (*Media) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Media) GetUserId() string {
@@ -5141,7 +5320,7 @@ type DeleteMediaRequest struct {
 
 func (x *DeleteMediaRequest) Reset() {
 	*x = DeleteMediaRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5332,7 @@ func (x *DeleteMediaRequest) String() string {
 func (*DeleteMediaRequest) ProtoMessage() {}
 
 func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5345,7 @@ func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteMediaRequest) GetUserId() string {
@@ -5203,7 +5382,7 @@ type DeleteMediaResponse struct {
 
 func (x *DeleteMediaResponse) Reset() {
 	*x = DeleteMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5215,7 +5394,7 @@ func (x *DeleteMediaResponse) String() string {
 func (*DeleteMediaResponse) ProtoMessage() {}
 
 func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5228,7 +5407,7 @@ func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteMediaResponse) GetHeader() *ResponseHeader {
@@ -5271,7 +5450,7 @@ type ReserveMediaCommand struct {
 
 func (x *ReserveMediaCommand) Reset() {
 	*x = ReserveMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5283,7 +5462,7 @@ func (x *ReserveMediaCommand) String() string {
 func (*ReserveMediaCommand) ProtoMessage() {}
 
 func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5296,7 +5475,7 @@ func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaCommand.ProtoReflect.Descriptor instead.
 func (*ReserveMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ReserveMediaCommand) GetUserId() string {
@@ -5366,7 +5545,7 @@ type ReserveMediaResponse struct {
 
 func (x *ReserveMediaResponse) Reset() {
 	*x = ReserveMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5378,7 +5557,7 @@ func (x *ReserveMediaResponse) String() string {
 func (*ReserveMediaResponse) ProtoMessage() {}
 
 func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5391,7 +5570,7 @@ func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaResponse.ProtoReflect.Descriptor instead.
 func (*ReserveMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ReserveMediaResponse) GetMedia() *Media {
@@ -5423,7 +5602,7 @@ type UpdateUploadCommand struct {
 
 func (x *UpdateUploadCommand) Reset() {
 	*x = UpdateUploadCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5435,7 +5614,7 @@ func (x *UpdateUploadCommand) String() string {
 func (*UpdateUploadCommand) ProtoMessage() {}
 
 func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5448,7 +5627,7 @@ func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadCommand.ProtoReflect.Descriptor instead.
 func (*UpdateUploadCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UpdateUploadCommand) GetUserId() string {
@@ -5504,7 +5683,7 @@ type UpdateUploadResponse struct {
 
 func (x *UpdateUploadResponse) Reset() {
 	*x = UpdateUploadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5516,7 +5695,7 @@ func (x *UpdateUploadResponse) String() string {
 func (*UpdateUploadResponse) ProtoMessage() {}
 
 func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5529,7 +5708,7 @@ func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadResponse.ProtoReflect.Descriptor instead.
 func (*UpdateUploadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UpdateUploadResponse) GetMedia() *Media {
@@ -5554,7 +5733,7 @@ type BindMediaStoreCommand struct {
 
 func (x *BindMediaStoreCommand) Reset() {
 	*x = BindMediaStoreCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5566,7 +5745,7 @@ func (x *BindMediaStoreCommand) String() string {
 func (*BindMediaStoreCommand) ProtoMessage() {}
 
 func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5579,7 +5758,7 @@ func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreCommand.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *BindMediaStoreCommand) GetStoreId() []byte {
@@ -5612,7 +5791,7 @@ type BindMediaStoreResponse struct {
 
 func (x *BindMediaStoreResponse) Reset() {
 	*x = BindMediaStoreResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5624,7 +5803,7 @@ func (x *BindMediaStoreResponse) String() string {
 func (*BindMediaStoreResponse) ProtoMessage() {}
 
 func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5637,7 +5816,7 @@ func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreResponse.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
 }
 
 // Internal: removes objects from the garbage list after their deletion from the store.
@@ -5651,7 +5830,7 @@ type ForgetMediaCommand struct {
 
 func (x *ForgetMediaCommand) Reset() {
 	*x = ForgetMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5663,7 +5842,7 @@ func (x *ForgetMediaCommand) String() string {
 func (*ForgetMediaCommand) ProtoMessage() {}
 
 func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5676,7 +5855,7 @@ func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaCommand.ProtoReflect.Descriptor instead.
 func (*ForgetMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ForgetMediaCommand) GetEntries() [][]byte {
@@ -5695,7 +5874,7 @@ type ForgetMediaResponse struct {
 
 func (x *ForgetMediaResponse) Reset() {
 	*x = ForgetMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5707,7 +5886,7 @@ func (x *ForgetMediaResponse) String() string {
 func (*ForgetMediaResponse) ProtoMessage() {}
 
 func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5720,7 +5899,7 @@ func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66}
 }
 
 // Tells a device to read history again.
@@ -5742,7 +5921,7 @@ type MessageEvent_Synchronize struct {
 
 func (x *MessageEvent_Synchronize) Reset() {
 	*x = MessageEvent_Synchronize{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5754,7 +5933,7 @@ func (x *MessageEvent_Synchronize) String() string {
 func (*MessageEvent_Synchronize) ProtoMessage() {}
 
 func (x *MessageEvent_Synchronize) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5833,7 +6012,7 @@ type MessageEvent_GroupUpdate struct {
 
 func (x *MessageEvent_GroupUpdate) Reset() {
 	*x = MessageEvent_GroupUpdate{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5845,7 +6024,7 @@ func (x *MessageEvent_GroupUpdate) String() string {
 func (*MessageEvent_GroupUpdate) ProtoMessage() {}
 
 func (x *MessageEvent_GroupUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5886,7 +6065,7 @@ type MessageEvent_Cleared struct {
 
 func (x *MessageEvent_Cleared) Reset() {
 	*x = MessageEvent_Cleared{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5898,7 +6077,7 @@ func (x *MessageEvent_Cleared) String() string {
 func (*MessageEvent_Cleared) ProtoMessage() {}
 
 func (x *MessageEvent_Cleared) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5934,7 +6113,7 @@ type MessageEvent_Target struct {
 
 func (x *MessageEvent_Target) Reset() {
 	*x = MessageEvent_Target{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5946,7 +6125,7 @@ func (x *MessageEvent_Target) String() string {
 func (*MessageEvent_Target) ProtoMessage() {}
 
 func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5987,7 +6166,7 @@ type MessageEvent_Read struct {
 
 func (x *MessageEvent_Read) Reset() {
 	*x = MessageEvent_Read{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5999,7 +6178,7 @@ func (x *MessageEvent_Read) String() string {
 func (*MessageEvent_Read) ProtoMessage() {}
 
 func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6039,7 +6218,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6230,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6111,7 +6290,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6123,7 +6302,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6205,7 +6384,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6217,7 +6396,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6292,7 +6471,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6304,7 +6483,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6359,7 +6538,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6371,7 +6550,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6413,7 +6592,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6604,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6482,7 +6661,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6494,7 +6673,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6534,7 +6713,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6546,7 +6725,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6578,7 +6757,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6590,7 +6769,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6647,7 +6826,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6659,7 +6838,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6725,7 +6904,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6737,7 +6916,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6750,7 +6929,7 @@ func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry_Alert.ProtoReflect.Descriptor instead.
 func (*PushEntry_Alert) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50, 0}
 }
 
 func (x *PushEntry_Alert) GetSenderId() string {
@@ -7144,7 +7323,19 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"=\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xfe\x01\n" +
+	"\x18ClearConversationRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
+	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
+	"\bgroup_id\x18\x03 \x01(\tH\x00R\agroupId\x12)\n" +
+	"\x10through_revision\x18\x04 \x01(\x04R\x0fthroughRevision\x12!\n" +
+	"\tdevice_id\x18\x05 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x123\n" +
+	"\n" +
+	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestIdB\x0e\n" +
+	"\fconversation\"y\n" +
+	"\x19ClearConversationResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
+	"\x10through_revision\x18\x02 \x01(\x04R\x0fthroughRevision\"=\n" +
 	"\tPushToken\x12\x1a\n" +
 	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\xac\x01\n" +
@@ -7344,7 +7535,7 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                         // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                    // 1: kvraft.v1.MembershipChange
@@ -7396,195 +7587,199 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(*DeleteDeadLettersResponse)(nil),        // 47: kvraft.v1.DeleteDeadLettersResponse
 	(*MarkReadRequest)(nil),                  // 48: kvraft.v1.MarkReadRequest
 	(*MarkReadResponse)(nil),                 // 49: kvraft.v1.MarkReadResponse
-	(*PushToken)(nil),                        // 50: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),              // 51: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),             // 52: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),           // 53: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),          // 54: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                        // 55: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),          // 56: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),         // 57: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                       // 58: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),    // 59: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),   // 60: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                            // 61: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),               // 62: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),              // 63: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),              // 64: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),             // 65: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),              // 66: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),             // 67: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),            // 68: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),           // 69: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),               // 70: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),              // 71: kvraft.v1.ForgetMediaResponse
-	(*MessageEvent_Synchronize)(nil),         // 72: kvraft.v1.MessageEvent.Synchronize
-	(*MessageEvent_GroupUpdate)(nil),         // 73: kvraft.v1.MessageEvent.GroupUpdate
-	(*MessageEvent_Cleared)(nil),             // 74: kvraft.v1.MessageEvent.Cleared
-	(*MessageEvent_Target)(nil),              // 75: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                // 76: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Membership)(nil),          // 77: kvraft.v1.MessageEvent.Membership
-	(*BatchSendMessagesResponse_Result)(nil), // 78: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                      // 79: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),            // 80: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),       // 81: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),            // 82: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),            // 83: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),        // 84: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),          // 85: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),      // 86: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),              // 87: kvraft.v1.ReceiveEvent.Closed
-	(*PushEntry_Alert)(nil),                  // 88: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),            // 89: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 90: google.protobuf.Duration
-	(*RequestId)(nil),                        // 91: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                   // 92: kvraft.v1.ResponseHeader
-	(Consistency)(0),                         // 93: kvraft.v1.Consistency
+	(*ClearConversationRequest)(nil),         // 50: kvraft.v1.ClearConversationRequest
+	(*ClearConversationResponse)(nil),        // 51: kvraft.v1.ClearConversationResponse
+	(*PushToken)(nil),                        // 52: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),              // 53: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),             // 54: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),           // 55: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),          // 56: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                        // 57: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),          // 58: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),         // 59: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                       // 60: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),    // 61: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),   // 62: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                            // 63: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),               // 64: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),              // 65: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),              // 66: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),             // 67: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),              // 68: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),             // 69: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),            // 70: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),           // 71: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),               // 72: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),              // 73: kvraft.v1.ForgetMediaResponse
+	(*MessageEvent_Synchronize)(nil),         // 74: kvraft.v1.MessageEvent.Synchronize
+	(*MessageEvent_GroupUpdate)(nil),         // 75: kvraft.v1.MessageEvent.GroupUpdate
+	(*MessageEvent_Cleared)(nil),             // 76: kvraft.v1.MessageEvent.Cleared
+	(*MessageEvent_Target)(nil),              // 77: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                // 78: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Membership)(nil),          // 79: kvraft.v1.MessageEvent.Membership
+	(*BatchSendMessagesResponse_Result)(nil), // 80: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                      // 81: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),            // 82: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),       // 83: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),            // 84: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),            // 85: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),        // 86: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),          // 87: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),      // 88: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),              // 89: kvraft.v1.ReceiveEvent.Closed
+	(*PushEntry_Alert)(nil),                  // 90: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),            // 91: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 92: google.protobuf.Duration
+	(*RequestId)(nil),                        // 93: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                   // 94: kvraft.v1.ResponseHeader
+	(Consistency)(0),                         // 95: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
 	7,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	89,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	91,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
 	9,   // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	89,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	89,  // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
-	75,  // 6: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	75,  // 7: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	76,  // 8: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	77,  // 9: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	72,  // 10: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
-	73,  // 11: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	91,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	91,  // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	77,  // 6: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	77,  // 7: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	78,  // 8: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	79,  // 9: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	74,  // 10: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	75,  // 11: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
 	10,  // 12: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
-	74,  // 13: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
-	89,  // 14: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
-	90,  // 15: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
-	89,  // 16: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	76,  // 13: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	91,  // 14: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	92,  // 15: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	91,  // 16: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
 	8,   // 17: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	89,  // 18: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	90,  // 19: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	89,  // 20: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	91,  // 18: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	92,  // 19: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	91,  // 20: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
 	2,   // 21: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	91,  // 22: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	93,  // 22: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
 	11,  // 23: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	92,  // 24: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	89,  // 25: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	94,  // 24: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	91,  // 25: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
 	3,   // 26: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
 	13,  // 27: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
 	14,  // 28: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	91,  // 29: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 30: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	78,  // 31: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	79,  // 32: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	93,  // 29: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 30: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	80,  // 31: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	81,  // 32: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
 	11,  // 33: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	91,  // 34: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 35: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	89,  // 36: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	91,  // 37: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 38: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 34: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 35: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	91,  // 36: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	93,  // 37: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 38: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
 	24,  // 39: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	80,  // 40: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	81,  // 41: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	82,  // 42: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	90,  // 43: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	82,  // 40: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	83,  // 41: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	84,  // 42: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	92,  // 43: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
 	27,  // 44: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	83,  // 45: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	85,  // 45: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
 	28,  // 46: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	84,  // 47: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	85,  // 48: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	87,  // 49: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	86,  // 50: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	86,  // 47: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	87,  // 48: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	89,  // 49: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	88,  // 50: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
 	8,   // 51: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	89,  // 52: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	89,  // 53: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	91,  // 52: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	91,  // 53: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
 	29,  // 54: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	90,  // 55: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	92,  // 56: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	92,  // 55: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	94,  // 56: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
 	28,  // 57: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
 	25,  // 58: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	91,  // 59: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 60: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	93,  // 61: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	92,  // 62: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 59: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 60: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	95,  // 61: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	94,  // 62: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
 	34,  // 63: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	93,  // 64: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	92,  // 65: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	95,  // 64: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	94,  // 65: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
 	34,  // 66: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	91,  // 67: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 68: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 67: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 68: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
 	8,   // 69: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	89,  // 70: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	93,  // 71: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	92,  // 72: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	91,  // 70: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	95,  // 71: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	94,  // 72: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	41,  // 73: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	91,  // 74: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 75: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	91,  // 76: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 77: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	91,  // 78: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 79: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	50,  // 80: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	91,  // 81: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 82: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	91,  // 83: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 84: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	50,  // 85: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	89,  // 86: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	88,  // 87: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	90,  // 88: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	90,  // 89: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	91,  // 90: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 91: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	55,  // 92: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	4,   // 93: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	90,  // 94: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	58,  // 95: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	91,  // 96: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 97: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	7,   // 98: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	89,  // 99: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	89,  // 100: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	91,  // 101: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	92,  // 102: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	61,  // 103: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	6,   // 104: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	61,  // 105: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	1,   // 106: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	5,   // 107: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	15,  // 108: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	18,  // 109: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	25,  // 110: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 111: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	14,  // 112: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	16,  // 113: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	19,  // 114: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	21,  // 115: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	23,  // 116: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	30,  // 117: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	32,  // 118: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	35,  // 119: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	37,  // 120: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	39,  // 121: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	42,  // 122: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	44,  // 123: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	46,  // 124: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	15,  // 125: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	17,  // 126: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	20,  // 127: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	22,  // 128: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	26,  // 129: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	31,  // 130: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	33,  // 131: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	36,  // 132: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	38,  // 133: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	40,  // 134: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	43,  // 135: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	45,  // 136: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	47,  // 137: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	125, // [125:138] is the sub-list for method output_type
-	112, // [112:125] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	93,  // 74: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 75: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 76: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 77: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 78: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 79: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 80: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 81: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	52,  // 82: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	93,  // 83: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 84: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	93,  // 85: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 86: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	52,  // 87: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	91,  // 88: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	90,  // 89: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	92,  // 90: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	92,  // 91: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	93,  // 92: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 93: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	57,  // 94: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	4,   // 95: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	92,  // 96: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	60,  // 97: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	93,  // 98: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 99: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	7,   // 100: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	91,  // 101: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	91,  // 102: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	93,  // 103: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	94,  // 104: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	63,  // 105: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	6,   // 106: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	63,  // 107: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	1,   // 108: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	5,   // 109: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	15,  // 110: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	18,  // 111: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	25,  // 112: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	0,   // 113: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	14,  // 114: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	16,  // 115: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	19,  // 116: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	21,  // 117: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	23,  // 118: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	30,  // 119: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	32,  // 120: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	35,  // 121: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	37,  // 122: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	39,  // 123: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	42,  // 124: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	44,  // 125: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	46,  // 126: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	15,  // 127: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	17,  // 128: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	20,  // 129: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	22,  // 130: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	26,  // 131: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	31,  // 132: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	33,  // 133: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	36,  // 134: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	38,  // 135: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	40,  // 136: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	43,  // 137: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	45,  // 138: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	47,  // 139: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	127, // [127:140] is the sub-list for method output_type
+	114, // [114:127] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -7637,11 +7832,15 @@ func file_kvraft_v1_message_proto_init() {
 		(*MarkReadRequest_PeerId)(nil),
 		(*MarkReadRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[65].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[43].OneofWrappers = []any{
+		(*ClearConversationRequest_PeerId)(nil),
+		(*ClearConversationRequest_GroupId)(nil),
+	}
+	file_kvraft_v1_message_proto_msgTypes[67].OneofWrappers = []any{
 		(*MessageEvent_Synchronize_PeerId)(nil),
 		(*MessageEvent_Synchronize_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[71].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[73].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -7651,7 +7850,7 @@ func file_kvraft_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   82,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -84,6 +84,7 @@ type UserDataCommand struct {
 	//	*UserDataCommand_DeletePushToken
 	//	*UserDataCommand_LeasePushEntries
 	//	*UserDataCommand_AcknowledgePushEntries
+	//	*UserDataCommand_ClearConversation
 	//	*UserDataCommand_DeleteMedia
 	//	*UserDataCommand_ReserveMedia
 	//	*UserDataCommand_UpdateUpload
@@ -554,6 +555,15 @@ func (x *UserDataCommand) GetAcknowledgePushEntries() *AcknowledgePushEntriesReq
 	return nil
 }
 
+func (x *UserDataCommand) GetClearConversation() *ClearConversationRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ClearConversation); ok {
+			return x.ClearConversation
+		}
+	}
+	return nil
+}
+
 func (x *UserDataCommand) GetDeleteMedia() *DeleteMediaRequest {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_DeleteMedia); ok {
@@ -838,6 +848,11 @@ type UserDataCommand_AcknowledgePushEntries struct {
 	AcknowledgePushEntries *AcknowledgePushEntriesRequest `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
 }
 
+type UserDataCommand_ClearConversation struct {
+	// Runs HistoryService.ClearConversation.
+	ClearConversation *ClearConversationRequest `protobuf:"bytes,69,opt,name=clear_conversation,json=clearConversation,proto3,oneof"`
+}
+
 type UserDataCommand_DeleteMedia struct {
 	// Runs MediaService.DeleteMedia.
 	DeleteMedia *DeleteMediaRequest `protobuf:"bytes,70,opt,name=delete_media,json=deleteMedia,proto3,oneof"`
@@ -956,6 +971,8 @@ func (*UserDataCommand_DeletePushToken) isUserDataCommand_Command() {}
 func (*UserDataCommand_LeasePushEntries) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_AcknowledgePushEntries) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_ClearConversation) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_DeleteMedia) isUserDataCommand_Command() {}
 
@@ -1352,6 +1369,7 @@ type UserDataResponse struct {
 	//	*UserDataResponse_DeletePushToken
 	//	*UserDataResponse_LeasePushEntries
 	//	*UserDataResponse_AcknowledgePushEntries
+	//	*UserDataResponse_ClearConversation
 	//	*UserDataResponse_DeleteMedia
 	//	*UserDataResponse_ReserveMedia
 	//	*UserDataResponse_UpdateUpload
@@ -1822,6 +1840,15 @@ func (x *UserDataResponse) GetAcknowledgePushEntries() *AcknowledgePushEntriesRe
 	return nil
 }
 
+func (x *UserDataResponse) GetClearConversation() *ClearConversationResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ClearConversation); ok {
+			return x.ClearConversation
+		}
+	}
+	return nil
+}
+
 func (x *UserDataResponse) GetDeleteMedia() *DeleteMediaResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_DeleteMedia); ok {
@@ -2107,6 +2134,11 @@ type UserDataResponse_AcknowledgePushEntries struct {
 	AcknowledgePushEntries *AcknowledgePushEntriesResponse `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
 }
 
+type UserDataResponse_ClearConversation struct {
+	// Result of HistoryService.ClearConversation.
+	ClearConversation *ClearConversationResponse `protobuf:"bytes,69,opt,name=clear_conversation,json=clearConversation,proto3,oneof"`
+}
+
 type UserDataResponse_DeleteMedia struct {
 	// Result of MediaService.DeleteMedia.
 	DeleteMedia *DeleteMediaResponse `protobuf:"bytes,70,opt,name=delete_media,json=deleteMedia,proto3,oneof"`
@@ -2225,6 +2257,8 @@ func (*UserDataResponse_DeletePushToken) isUserDataResponse_Response() {}
 func (*UserDataResponse_LeasePushEntries) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_AcknowledgePushEntries) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_ClearConversation) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_DeleteMedia) isUserDataResponse_Response() {}
 
@@ -2452,7 +2486,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xdc\x1f\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xb2 \n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2511,7 +2545,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eset_push_token\x18@ \x01(\v2\x1e.kvraft.v1.SetPushTokenRequestH\x00R\fsetPushToken\x12O\n" +
 	"\x11delete_push_token\x18A \x01(\v2!.kvraft.v1.DeletePushTokenRequestH\x00R\x0fdeletePushToken\x12R\n" +
 	"\x12lease_push_entries\x18B \x01(\v2\".kvraft.v1.LeasePushEntriesRequestH\x00R\x10leasePushEntries\x12d\n" +
-	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntries\x12B\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntries\x12T\n" +
+	"\x12clear_conversation\x18E \x01(\v2#.kvraft.v1.ClearConversationRequestH\x00R\x11clearConversation\x12B\n" +
 	"\fdelete_media\x18F \x01(\v2\x1d.kvraft.v1.DeleteMediaRequestH\x00R\vdeleteMedia\x12Z\n" +
 	"\rreserve_media\x18G \x01(\v2\x1e.kvraft.v1.ReserveMediaCommandB\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x04 \x01(\x02H\x00R\freserveMedia\x12Z\n" +
@@ -2540,7 +2575,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xf5\x1e\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xcc\x1f\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2595,7 +2630,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eset_push_token\x18@ \x01(\v2\x1f.kvraft.v1.SetPushTokenResponseH\x00R\fsetPushToken\x12P\n" +
 	"\x11delete_push_token\x18A \x01(\v2\".kvraft.v1.DeletePushTokenResponseH\x00R\x0fdeletePushToken\x12S\n" +
 	"\x12lease_push_entries\x18B \x01(\v2#.kvraft.v1.LeasePushEntriesResponseH\x00R\x10leasePushEntries\x12e\n" +
-	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntries\x12C\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntries\x12U\n" +
+	"\x12clear_conversation\x18E \x01(\v2$.kvraft.v1.ClearConversationResponseH\x00R\x11clearConversation\x12C\n" +
 	"\fdelete_media\x18F \x01(\v2\x1e.kvraft.v1.DeleteMediaResponseH\x00R\vdeleteMedia\x12F\n" +
 	"\rreserve_media\x18G \x01(\v2\x1f.kvraft.v1.ReserveMediaResponseH\x00R\freserveMedia\x12F\n" +
 	"\rupdate_upload\x18H \x01(\v2\x1f.kvraft.v1.UpdateUploadResponseH\x00R\fupdateUpload\x12M\n" +
@@ -2681,59 +2717,61 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*DeletePushTokenRequest)(nil),         // 51: kvraft.v1.DeletePushTokenRequest
 	(*LeasePushEntriesRequest)(nil),        // 52: kvraft.v1.LeasePushEntriesRequest
 	(*AcknowledgePushEntriesRequest)(nil),  // 53: kvraft.v1.AcknowledgePushEntriesRequest
-	(*DeleteMediaRequest)(nil),             // 54: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),            // 55: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),            // 56: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),          // 57: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),             // 58: kvraft.v1.ForgetMediaCommand
-	(*RegisterDeviceResponse)(nil),         // 59: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),           // 60: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),            // 61: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),           // 62: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),         // 63: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),          // 64: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),            // 65: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),          // 66: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),    // 67: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),          // 68: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),              // 69: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),            // 70: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),            // 71: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),            // 72: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),            // 73: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),        // 74: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),     // 75: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),     // 76: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),            // 77: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),    // 78: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),             // 79: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),     // 80: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),      // 81: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),              // 82: kvraft.v1.EraseUserResponse
-	(*UpdateRoleResponse)(nil),             // 83: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),             // 84: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),        // 85: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),        // 86: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),            // 87: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),            // 88: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),             // 89: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),            // 90: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),           // 91: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),           // 92: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),     // 93: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),            // 94: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),          // 95: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),               // 96: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),           // 97: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),        // 98: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),       // 99: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil), // 100: kvraft.v1.AcknowledgePushEntriesResponse
-	(*DeleteMediaResponse)(nil),            // 101: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),           // 102: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),           // 103: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),         // 104: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),            // 105: kvraft.v1.ForgetMediaResponse
-	(*Session)(nil),                        // 106: kvraft.v1.Session
+	(*ClearConversationRequest)(nil),       // 54: kvraft.v1.ClearConversationRequest
+	(*DeleteMediaRequest)(nil),             // 55: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),            // 56: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),            // 57: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),          // 58: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),             // 59: kvraft.v1.ForgetMediaCommand
+	(*RegisterDeviceResponse)(nil),         // 60: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),           // 61: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),            // 62: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),           // 63: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),         // 64: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),          // 65: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),            // 66: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),          // 67: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),    // 68: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),          // 69: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),              // 70: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),            // 71: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),            // 72: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),            // 73: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),            // 74: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),        // 75: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),     // 76: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),     // 77: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),            // 78: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),    // 79: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),             // 80: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),     // 81: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),      // 82: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),              // 83: kvraft.v1.EraseUserResponse
+	(*UpdateRoleResponse)(nil),             // 84: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),             // 85: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),        // 86: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),        // 87: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),            // 88: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),            // 89: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),             // 90: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),            // 91: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),           // 92: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),           // 93: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),     // 94: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),            // 95: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),          // 96: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),               // 97: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),           // 98: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),        // 99: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),       // 100: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil), // 101: kvraft.v1.AcknowledgePushEntriesResponse
+	(*ClearConversationResponse)(nil),      // 102: kvraft.v1.ClearConversationResponse
+	(*DeleteMediaResponse)(nil),            // 103: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),           // 104: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),           // 105: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),         // 106: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),            // 107: kvraft.v1.ForgetMediaResponse
+	(*Session)(nil),                        // 108: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	12,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -2783,69 +2821,71 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	51,  // 44: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
 	52,  // 45: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
 	53,  // 46: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	54,  // 47: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	55,  // 48: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	56,  // 49: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	57,  // 50: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	58,  // 51: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	59,  // 52: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	60,  // 53: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	61,  // 54: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	62,  // 55: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	63,  // 56: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	64,  // 57: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	65,  // 58: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	7,   // 59: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	8,   // 60: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	66,  // 61: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	67,  // 62: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	68,  // 63: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	69,  // 64: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	70,  // 65: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	71,  // 66: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	72,  // 67: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	73,  // 68: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	74,  // 69: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	75,  // 70: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	76,  // 71: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	77,  // 72: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	78,  // 73: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	79,  // 74: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	80,  // 75: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	81,  // 76: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	9,   // 77: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	82,  // 78: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	10,  // 79: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	11,  // 80: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	83,  // 81: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	84,  // 82: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	85,  // 83: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	86,  // 84: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	87,  // 85: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	88,  // 86: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	89,  // 87: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	90,  // 88: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	91,  // 89: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	92,  // 90: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	93,  // 91: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	94,  // 92: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	95,  // 93: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	96,  // 94: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	97,  // 95: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	98,  // 96: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	99,  // 97: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	100, // 98: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	101, // 99: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	102, // 100: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	103, // 101: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	104, // 102: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	105, // 103: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	106, // 104: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	105, // [105:105] is the sub-list for method output_type
-	105, // [105:105] is the sub-list for method input_type
-	105, // [105:105] is the sub-list for extension type_name
-	105, // [105:105] is the sub-list for extension extendee
-	0,   // [0:105] is the sub-list for field type_name
+	54,  // 47: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
+	55,  // 48: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	56,  // 49: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	57,  // 50: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	58,  // 51: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	59,  // 52: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	60,  // 53: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	61,  // 54: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	62,  // 55: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	63,  // 56: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	64,  // 57: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	65,  // 58: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	66,  // 59: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	7,   // 60: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	8,   // 61: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	67,  // 62: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	68,  // 63: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	69,  // 64: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	70,  // 65: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	71,  // 66: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	72,  // 67: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	73,  // 68: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	74,  // 69: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	75,  // 70: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	76,  // 71: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	77,  // 72: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	78,  // 73: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	79,  // 74: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	80,  // 75: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	81,  // 76: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	82,  // 77: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	9,   // 78: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	83,  // 79: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	10,  // 80: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	11,  // 81: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	84,  // 82: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	85,  // 83: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	86,  // 84: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	87,  // 85: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	88,  // 86: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	89,  // 87: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	90,  // 88: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	91,  // 89: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	92,  // 90: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	93,  // 91: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	94,  // 92: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	95,  // 93: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	96,  // 94: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	97,  // 95: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	98,  // 96: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	99,  // 97: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	100, // 98: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	101, // 99: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	102, // 100: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	103, // 101: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	104, // 102: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	105, // 103: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	106, // 104: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	107, // 105: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	108, // 106: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	107, // [107:107] is the sub-list for method output_type
+	107, // [107:107] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -2910,6 +2950,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_DeletePushToken)(nil),
 		(*UserDataCommand_LeasePushEntries)(nil),
 		(*UserDataCommand_AcknowledgePushEntries)(nil),
+		(*UserDataCommand_ClearConversation)(nil),
 		(*UserDataCommand_DeleteMedia)(nil),
 		(*UserDataCommand_ReserveMedia)(nil),
 		(*UserDataCommand_UpdateUpload)(nil),
@@ -2964,6 +3005,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_DeletePushToken)(nil),
 		(*UserDataResponse_LeasePushEntries)(nil),
 		(*UserDataResponse_AcknowledgePushEntries)(nil),
+		(*UserDataResponse_ClearConversation)(nil),
 		(*UserDataResponse_DeleteMedia)(nil),
 		(*UserDataResponse_ReserveMedia)(nil),
 		(*UserDataResponse_UpdateUpload)(nil),
