@@ -12,7 +12,7 @@ from kvraft.machine import features
 from kvraft.machine.users.core import effects, keys, previews, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import retention, unread
+from kvraft.machine.users.history import removals, retention, unread
 from kvraft.machine.users.history.history_rows import (
     ENTRY,
     EVENT,
@@ -45,6 +45,7 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     previous = space.get(row_key)
     thread = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
     if thread.floor_number and effect.revision <= thread.trimmed_revision:
+        removals.report(space, place, effect.revision, effect.message.encoded)
         return
     _move_to_front(space, place, thread, effect.revision, effect.arrival_revision)
     last_number = thread.last_number

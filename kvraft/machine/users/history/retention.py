@@ -16,7 +16,7 @@ from kvraft.machine import work
 from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows, unread
+from kvraft.machine.users.history import history_rows, removals, unread
 from kvraft.machine.users.history.history_rows import (
     ENTRY,
     GROUP,
@@ -78,6 +78,7 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
     for entry, row_key, row in doomed:
         space.looked_at += work.of_row(row)
         space.delete(row_key, row)
+        removals.report(space, place, entry.revision, entry.message)
         if entry.kind != MESSAGE and entry.is_numbered:
             space.delete(place.key(SILENT, entry.number), keys.NO_ROW)
         if unread.is_counted(log, entry):
@@ -103,10 +104,15 @@ def recheck(space: UserSpace, place: Place, *, clear: bool = False, seen: bytes 
 
 
 def cancel_timers(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Cancels the timers of a user who is being erased, in steps."""
+    """Cancels the timers of a user who is being erased, and reports their entries as removed, in steps."""
     for row_key, row in queues.rows_in_steps(space.state, *keys.of_user_range(user_id, history_rows.THREAD)):
         timers.delete(space, history_rows.decode_thread(row).due_ms, TIMER, row_key)
         yield 0
+        place = history_rows.place_of(row_key)
+        for each in queues.rows_in_steps(space.state, *place.all(ENTRY)):
+            entry = history_rows.decode_entry(*each)
+            removals.report(space, place, entry.revision, entry.message)
+            yield 1
 
 
 @timers.fires(TIMER)
