@@ -108,6 +108,12 @@ QUEUE_MESSAGES_MAX = 10_000
 """Maximum messages in a device's queue."""
 QUEUE_BYTES_MAX = 64 << 20
 """Maximum size of a device's queue."""
+QUEUE_UNCOUNTED_MESSAGES_MAX = 256
+"""Messages that a queue accepts before it counts each sender's share."""
+QUEUE_UNCOUNTED_BYTES_MAX = 1 << 20
+"""The same limit in bytes."""
+SYNCHRONIZE_EVENTS_MAX = 100
+"""Conversations for which a queue holds a `synchronize` event. One more event covers all others."""
 REMEMBERED_MS = DAY_MS
 """Deduplication window for message IDs, and minimum retention of idempotency keys."""
 AHEAD_MS_MAX = 366 * DAY_MS

@@ -13,15 +13,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from kvraft.machine import work
+from kvraft.api.limits import SYNCHRONIZE_EVENTS_MAX
+from kvraft.machine import features, work
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history_rows
 from kvraft.machine.users.messages import deduplication
-from kvraft.machine.users.queues import due_index, queues
+from kvraft.machine.users.queues import due_index, missed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1.message_pb2 import CONTENT_TYPE_RECEIPT, Message
 
 MESSAGES_AT_ONCE_MAX = 2_000
 """Messages that one command expires, enqueues or examines. Each queue also counts as one."""
@@ -29,6 +32,9 @@ SENT_AT_ONCE_MAX = 10_000
 """Deduplication records that one command deletes."""
 _SCAN_WORK = 30
 """The cost of the range scans for one queue."""
+
+_Missed = dict[missed.Conversation, int]
+"""The conversations that a device must read again, and the revision after which."""
 
 
 def exists(state: StateReader, clock_ms: int) -> bool:
@@ -64,9 +70,12 @@ def do(space: UserSpace) -> Iterator[int]:
 def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     """Processes what is due in a queue. Returns the number of messages examined."""
     spent = _queue_scheduled(space, queue, budget)
-    spent += _expire_by_time(space, queue, budget - spent)
-    more, expire_ms = _expire_by_order(space, queue, budget - spent)
+    gaps: _Missed = {}
+    spent += _expire_by_time(space, queue, budget - spent, gaps)
+    more, expire_ms = _expire_by_order(space, queue, budget - spent, gaps)
     spent += more
+    for conversation, after_revision in gaps.items():
+        queue.ask_to_synchronize(conversation, after_revision)
     if spent < budget:
         first = [expire_ms, *_next_deadlines(space, queue)]
         queue.set_deadline(min([due_ms for due_ms in first if due_ms], default=0))
@@ -83,18 +92,18 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     return len(rows)
 
 
-def _expire_by_time(space: UserSpace, queue: OpenQueue, budget: int) -> int:
+def _expire_by_time(space: UserSpace, queue: OpenQueue, budget: int, gaps: _Missed) -> int:
     """Expires the messages with a custom TTL."""
     rows = list(islice(space.state.scan(*keys.expiry_range(queue.key, space.clock_ms)), budget))
     for row_key, _ in rows:
         _, seq = keys.expiry_of_row(row_key)
         encoded = space.get(keys.entry_key(queue.key, seq))
         assert encoded is not None, f"message {seq} is in the expiry index, but missing"
-        _expire(queue, seq, encoded)
+        _expire(space, queue, (seq, encoded), gaps)
     return len(rows)
 
 
-def _expire_by_order(space: UserSpace, queue: OpenQueue, budget: int) -> tuple[int, int]:
+def _expire_by_order(space: UserSpace, queue: OpenQueue, budget: int, gaps: _Missed) -> tuple[int, int]:
     """Expires the messages with the default TTL. Returns the number examined, and the next such expiry (0 if
     there is none, or the budget ran out)."""
     row = queue.row
@@ -110,16 +119,39 @@ def _expire_by_order(space: UserSpace, queue: OpenQueue, budget: int) -> tuple[i
         if not entry.own_expiry:
             if entry.expire_ms > space.clock_ms:
                 return spent, entry.expire_ms
-            _expire(queue, *found)
+            _expire(space, queue, found, gaps)
         seq = found[0] + 1
         spent += 1
     row.default_from_seq = seq
     return spent, 0
 
 
-def _expire(queue: OpenQueue, seq: int, encoded: bytes) -> None:
-    queue.release(queue.take(seq, encoded))
+def _expire(space: UserSpace, queue: OpenQueue, found: tuple[int, bytes], gaps: _Missed) -> None:
+    entry = queue.take(*found)
+    if space.level >= features.FAIR_SHARES:
+        message = queues.message_of(space.state, entry)
+        if _leaves_gap(space.state, queue.user_id, entry, message):
+            conversation = missed.conversation_of(message, queue.user_id)
+            if len(gaps) > SYNCHRONIZE_EVENTS_MAX:
+                conversation = missed.ANY
+            revision = missed.unaffected_revision(message, entry.revision)
+            gaps[conversation] = min(revision, gaps.get(conversation, revision))
+    queue.release(entry)
     queue.row.expired += 1
+
+
+def _leaves_gap(state: StateReader, user_id: str, entry: EntryRow, message: Message) -> bool:
+    """Returns whether a device is out of date without an entry. A `ttl` asks for the message to be missed."""
+    kind = message.event.WhichOneof("event")
+    if message.content_type == CONTENT_TYPE_RECEIPT or message.HasField("disappear_time"):
+        return False
+    if kind is None and entry.own_expiry:
+        return False
+    if kind not in (None, "edited"):
+        return True
+    peer_id, group_id = missed.conversation_of(message, user_id)
+    place = history_rows.group_view(user_id, group_id) if group_id else history_rows.direct(user_id, peer_id)
+    return state.get(place.thread()) is not None
 
 
 def _next_deadlines(space: UserSpace, queue: OpenQueue) -> tuple[int, int]:

@@ -237,7 +237,7 @@ type SendOutcome int32
 const (
 	// The outcome is hidden by the SENDER view.
 	SendOutcome_SEND_OUTCOME_UNSPECIFIED SendOutcome = 0
-	// The message was added to at least one queue.
+	// The message was added to at least one queue or, if none has room, to the history.
 	SendOutcome_SEND_OUTCOME_QUEUED SendOutcome = 1
 	// The message will be queued at its delivery time.
 	SendOutcome_SEND_OUTCOME_SCHEDULED SendOutcome = 2
@@ -1137,7 +1137,8 @@ type DeviceResult struct {
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Sequence number in the device's queue, or 0 if the queue is full or the message is scheduled.
 	Seq uint64 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
-	// Whether the queue is full: 10,000 messages or 64 MiB.
+	// Whether the queue has no room: it holds 10,000 messages or 64 MiB, or the sender or group has
+	// used up its share (`Quotas.queue_share_percent`).
 	QueueFull     bool `protobuf:"varint,4,opt,name=queue_full,json=queueFull,proto3" json:"queue_full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -57,9 +57,9 @@ type MessageServiceClient interface {
 	// longer queued.
 	//
 	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
-	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If all queues are full,
-	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL. A sender outside the group receives
-	// PERMISSION_DENIED with reason NOT_MEMBER.
+	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has room,
+	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
+	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
 	SendMessage(ctx context.Context, in *SendMessageRequest, opts ...grpc.CallOption) (*SendMessageResponse, error)
 	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
 	// in SendMessage.
@@ -251,9 +251,9 @@ type MessageServiceServer interface {
 	// longer queued.
 	//
 	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
-	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If all queues are full,
-	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL. A sender outside the group receives
-	// PERMISSION_DENIED with reason NOT_MEMBER.
+	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has room,
+	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
+	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
 	SendMessage(context.Context, *SendMessageRequest) (*SendMessageResponse, error)
 	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
 	// in SendMessage.

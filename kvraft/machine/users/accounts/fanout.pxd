@@ -12,7 +12,7 @@ from kvraft.machine.users.queues.queue_rows cimport EntryRow
 cpdef size_of(Outgoing message)
 cpdef list recipients(state, message, user_ids)
 @cython.locals(queue=OpenQueue)
-cdef _open(UserSpace space, devices, size_bytes, list accepting, list full)
+cdef _open(UserSpace space, devices, Outgoing message, list accepting, list full)
 @cython.locals(entry=EntryRow, message=Outgoing)
 cdef EntryRow _new_entry(UserSpace space, Effect effect, queue_count)
 @cython.locals(message=Outgoing)

@@ -1,7 +1,7 @@
 """Queues a message for the devices of other users: group messages, sender copies, receipts and events.
 
-A full queue is skipped and counts the drop. A direct message does not pass through here, because its command
-belongs to its recipient.
+A queue without room is skipped, and asks its device to synchronize. A direct message does not pass through
+here, because its command belongs to its recipient.
 """
 
 from __future__ import annotations
@@ -68,28 +68,39 @@ def recipients(state: StateReader, message: Outgoing | Message, user_ids: Iterab
     return found
 
 
-def open_queues(
-    space: UserSpace, devices: Sequence[Device], size_bytes: int
+def open_for(
+    space: UserSpace, devices: Sequence[Device], message: Outgoing
 ) -> Generator[int, None, tuple[list[OpenQueue], list[OpenQueue]]]:
     """Opens queues in steps. Returns those with room for a message, and the others."""
     accepting: list[OpenQueue] = []
     full: list[OpenQueue] = []
     for first in range(0, len(devices), BATCH_SIZE):
-        _open(space, devices[first : first + BATCH_SIZE], size_bytes, accepting, full)
+        _open(space, devices[first : first + BATCH_SIZE], message, accepting, full)
         yield BATCH_SIZE
     return accepting, full
+
+
+def open_queues(
+    space: UserSpace, devices: Sequence[Device], size_bytes: int
+) -> Generator[int, None, tuple[list[OpenQueue], list[OpenQueue]]]:
+    """Like `open_for`, without regard to shares."""
+    opened = [OpenQueue(space, *device) for device in devices]
+    yield len(opened)
+    accepting = [queue for queue in opened if queue.has_room(size_bytes)]
+    return accepting, [queue for queue in opened if not queue.has_room(size_bytes)]
 
 
 def _open(
     space: UserSpace,
     devices: Sequence[Device],
-    size_bytes: int,
+    message: Outgoing,
     accepting: list[OpenQueue],
     full: list[OpenQueue],
 ) -> None:
+    size_bytes = size_of(message)
     for user_id, device_id in devices:
         queue = OpenQueue(space, user_id, device_id)
-        (accepting if queue.has_room(size_bytes) else full).append(queue)
+        (accepting if queue.admits(message, size_bytes) else full).append(queue)
 
 
 def enqueue(
@@ -97,13 +108,23 @@ def enqueue(
 ) -> Iterator[int]:
     """Puts the message of an `enqueue` effect into open queues, in steps."""
     for queue in full:
-        queue.drop()
+        _drop(queue, effect)
         yield 0
     if accepting:
         entry, due_ms = _new_entry(space, effect, len(accepting)), effect.body.due_ms
         for first in range(0, len(accepting), BATCH_SIZE):
             open_queue.enqueue(entry, accepting[first : first + BATCH_SIZE], due_ms)
             yield BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
+
+
+def _drop(queue: OpenQueue, effect: Effect) -> None:
+    """History makes up for everything but receipts, and group messages that it does not keep."""
+    message = effect.message
+    if message.group_id:
+        is_recoverable = message.content_type == CONTENT_TYPE_EVENT or effect.body.log_number > 0
+    else:
+        is_recoverable = message.content_type != CONTENT_TYPE_RECEIPT and not effect.body.due_ms
+    queue.drop(message, effect.revision, is_recoverable)
 
 
 def _new_entry(space: UserSpace, effect: Effect, queue_count: int) -> EntryRow:
@@ -138,7 +159,7 @@ def _is_sender_copy(posted: cell_pb2.Effect) -> bool:
 
 @effects.handler("enqueue", for_users=True, early=_is_sender_copy)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int] | None:
-    """`effect.prepared` may hold the users who receive the message, and the result of `open_queues`."""
+    """`effect.prepared` may hold the users who receive the message, and the result of `open_for`."""
     if len(user_ids) > 1 or effect.prepared is not None or effect.body.log_number:
         return _receive_in_steps(space, user_ids, effect)
     _enqueue_at_once(space, _address(space, user_ids, effect)[1], effect)
@@ -149,9 +170,9 @@ def _enqueue_at_once(space: UserSpace, devices: list[Device], effect: Effect) ->
     """Queues a receipt or a copy for the devices of one user. Steps would cost more than the work."""
     accepting: list[OpenQueue] = []
     full: list[OpenQueue] = []
-    _open(space, devices, size_of(effect.message), accepting, full)
+    _open(space, devices, effect.message, accepting, full)
     for queue in full:
-        queue.drop()
+        _drop(queue, effect)
     if accepting:
         open_queue.enqueue(_new_entry(space, effect, len(accepting)), accepting, effect.body.due_ms)
 
@@ -160,7 +181,7 @@ def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect)
     message, order = effect.message, effect.body
     if effect.prepared is None:
         readers, devices = _address(space, user_ids, effect)
-        accepting, full = yield from open_queues(space, devices, size_of(message))
+        accepting, full = yield from open_for(space, devices, message)
     else:
         readers, accepting, full = effect.prepared
     yield from enqueue(space, effect, accepting, full)

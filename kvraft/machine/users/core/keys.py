@@ -14,6 +14,7 @@
                                     e <seq>                 its messages
                                     k <collapse key>        the message that has this key
                                     l <seq>                 its dead letters
+                                    s <digest 8>            how much of it a sender or group uses
                                     t <expiry> <seq>        its messages with a custom TTL
                                     v <due> <revision>      its scheduled messages
     04 <S> 01 <user> 00 s <device>              their sessions
@@ -271,6 +272,10 @@ def seq_of_row(row_key: bytes) -> int:
 
 def collapse_row_key(queue: bytes, collapse_key: str) -> bytes:
     return queue + b"k" + collapse_key.encode()
+
+
+def share_key(queue: bytes, source: bytes) -> bytes:
+    return queue + b"s" + source
 
 
 def scheduled_key(queue: bytes, due_ms: int, revision: int) -> bytes:

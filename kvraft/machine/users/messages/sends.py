@@ -168,26 +168,32 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
 def _queue(
     space: UserSpace, message: Outgoing, to: Recipient, times: _Times, collapse_key: str
 ) -> SendResult | None:
-    """Queues a message for its recipient's devices. Returns None if all queues are full."""
+    """Queues a message for its recipient's devices. Returns None if it can be stored nowhere."""
     user_id, device_ids, is_blocked = to
     size_bytes = queues.size_of(message)
     accepting: list[OpenQueue] = []
     full: list[OpenQueue] = []
     for device_id in device_ids:
         queue = OpenQueue(space, user_id, device_id)
-        (accepting if queue.has_room(size_bytes) else full).append(queue)
-    if not accepting:
+        (accepting if queue.admits(message, size_bytes) else full).append(queue)
+    if not accepting and not _needs_no_queue(space, message):
         return None
     if is_blocked:  # a blocked sender must not learn which queues are full
         return accepted(_BLOCKED, space.revision, space.clock_ms, 0)
     result = accepted(_SCHEDULED if times[0] else _QUEUED, space.revision, space.clock_ms, len(accepting))
-    seqs = enqueue(new_entry(space, message, len(accepting), times, collapse_key), accepting, times[0])
-    for position, queue in enumerate(accepting):
-        result.add_device(queue.device_id, seqs[position])
+    if accepting:
+        seqs = enqueue(new_entry(space, message, len(accepting), times, collapse_key), accepting, times[0])
+        for position, queue in enumerate(accepting):
+            result.add_device(queue.device_id, seqs[position])
     for queue in full:
-        queue.drop()
+        queue.drop(message, space.revision, message.keep_history)
         result.add_device(queue.device_id, None)
     return result
+
+
+def _needs_no_queue(space: UserSpace, message: Outgoing) -> bool:
+    """Returns whether the devices can read a message from history instead."""
+    return message.keep_history and space.level >= features.FAIR_SHARES
 
 
 def _queue_payloads(  # noqa: PLR0917
@@ -198,12 +204,12 @@ def _queue_payloads(  # noqa: PLR0917
     collapse_key: str,
     payloads: dict[Device, bytes],
 ) -> SendResult | None:
-    """Like `_queue`, with a payload for each device."""
+    """Like `_queue`, with a payload for each device. History does not keep those, so one must fit."""
     user_id, device_ids, is_blocked = to
     copies = {
         OpenQueue(space, user_id, each): _for_device(message, payloads, user_id, each) for each in device_ids
     }
-    accepting = [queue for queue, copy in copies.items() if queue.has_room(queues.size_of(copy))]
+    accepting = [queue for queue, copy in copies.items() if queue.admits(copy, queues.size_of(copy))]
     if not accepting:
         return None
     if is_blocked:
@@ -214,7 +220,7 @@ def _queue_payloads(  # noqa: PLR0917
         if queue in accepting:
             (seq,) = enqueue(new_entry(space, copy, 1, times, collapse_key), [queue], times[0])
         else:
-            queue.drop()
+            queue.drop(copy, space.revision, message.keep_history)
         result.add_device(queue.device_id, seq)
     return result
 
@@ -280,11 +286,11 @@ def _send_to_group(
     devices = [(user_id, each) for user_id, device_ids, _ in to for each in device_ids]
     yield work.ahead_for_queues(len(devices))
     space.looked_at += 2 * len(to) + len(devices)
-    with_room, full = yield from fanout.open_queues(space, devices, queues.size_of(message))
+    with_room, full = yield from fanout.open_for(space, devices, message)
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
     pending = route.remote_count()
-    if full and not with_room and not pending:
+    if full and not with_room and not pending and not _needs_no_queue(space, message):
         return Failed(Reason.QUEUE_FULL)
     blockers = {user_id for user_id, _, is_blocking in to if is_blocking}
     accepting = [each for each in with_room if each.user_id not in blockers] if blockers else with_room
@@ -297,7 +303,7 @@ def _send_to_group(
     yield from route.send(effect)
     media_shares.attach(space, message, to)
     outcome = _SCHEDULED if times[0] else _QUEUED
-    if not accepting and not pending:
+    if not accepting and not pending and not (effect.prepared[2] and _needs_no_queue(space, message)):
         outcome = _BLOCKED if with_room else _NO_RECIPIENTS
     result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     if pending and space.level >= features.DROP_COUNTS:

@@ -39,20 +39,21 @@ def internal(purpose: str, *ids: str) -> str:
 def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> list[tuple[int, bytes]]:
     """Returns the sequence number and row of each message in the queue that `entry` replaces."""
     key = entry.collapse_key
-    found = _find(space, queue_key, key)
+    found = find(space, queue_key, key)
     older = [found] if found else []
     if space.level < features.SENDER_COLLAPSE_KEYS:
         return older
     if len(key) > _SUFFIX_BYTES:
-        found = _find(space, queue_key, key[:-_SUFFIX_BYTES])
+        found = find(space, queue_key, key[:-_SUFFIX_BYTES])
         if found and key.endswith(_sender_suffix(space, EntryRow.decode(found[1]))):
             older.append(found)
-    elif found := _find(space, queue_key, key + _sender_suffix(space, entry)):
+    elif found := find(space, queue_key, key + _sender_suffix(space, entry)):
         older.append(found)
     return older
 
 
-def _find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | None:
+def find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | None:
+    """Returns the sequence number and row of the message with a stored key."""
     row = space.get(keys.collapse_row_key(queue_key, key))
     if row is None:
         return None

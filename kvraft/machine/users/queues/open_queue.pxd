@@ -14,9 +14,13 @@ cdef class OpenQueue:
     cdef public QueueRow row
     cdef UserSpace _space
     cdef object _previous
+    cdef bytes _sources
     cdef bint _appended, _removed
 
     cpdef bint has_room(self, size_bytes) except -1
+    @cython.locals(row=QueueRow)
+    cpdef bint admits(self, Outgoing message, size_bytes) except -1
+    cdef bytes _count(self, EntryRow entry, bytes encoded)
     cpdef append(self, EntryRow entry, bytes encoded)
     cdef _collapse(self, EntryRow entry, seq)
     cdef _add_deadline(self, due_ms)

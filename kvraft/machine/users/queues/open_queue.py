@@ -1,20 +1,32 @@
 """A queue while a command changes it.
 
-Every change goes through `OpenQueue`, which maintains the counters, `ack_floor`, the expiry and collapse key
-indexes, and the queue's row in the deadline index. `close` writes the queue's row and asserts that every
-sequence number is accounted for. A queue must not be open twice at the same time.
+Every change goes through `OpenQueue`, which maintains the counters, `ack_floor`, the shares, the expiry and
+collapse key indexes, and the queue's row in the deadline index. `close` writes the queue's row and asserts
+that every sequence number is accounted for. A queue must not be open twice at the same time.
 """
 
 from __future__ import annotations
 
 import struct
+from dataclasses import replace
 
+from kvraft.api.limits import QUEUE_UNCOUNTED_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, quotas
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import bodies, collapse_keys, due_index, push_feed, queues, sequences
+from kvraft.machine.users.queues import (
+    bodies,
+    collapse_keys,
+    due_index,
+    missed,
+    push_feed,
+    queues,
+    sequences,
+    shares,
+)
 from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue
+from kvraft.v1.message_pb2 import Message
 
 DEFAULT_TTL_MS = 30 * 24 * 60 * 60 * 1000
 """The TTL of a message whose sender sets none."""
@@ -35,7 +47,17 @@ def set_expiry(entry: EntryRow, clock_ms: int) -> None:
 class OpenQueue:
     """The queue of a device."""
 
-    __slots__ = ("_appended", "_previous", "_removed", "_space", "device_id", "key", "row", "user_id")
+    __slots__ = (
+        "_appended",
+        "_previous",
+        "_removed",
+        "_sources",
+        "_space",
+        "device_id",
+        "key",
+        "row",
+        "user_id",
+    )
 
     def __init__(self, space: UserSpace, user_id: str, device_id: str) -> None:
         self._space = space
@@ -51,6 +73,8 @@ class OpenQueue:
         self._removed = False
         """Whether a message was removed, so that `ack_floor` may be stale."""
         self._appended = False
+        self._sources = b""
+        """Those of the message that `admits` has accepted, if it is to be counted."""
 
     def has_room(self, size_bytes: int) -> bool:
         """Returns whether a message of this size fits the quota."""
@@ -60,6 +84,43 @@ class OpenQueue:
             and row.live_bytes + row.scheduled_bytes + size_bytes <= queues.BYTES_MAX
         )
 
+    def admits(self, message: Outgoing, size_bytes: int) -> bool:
+        """Returns whether a message fits the quota and the shares of its sender and group. If so, it must be
+        the next one that is added."""
+        row = self.row
+        if not self.has_room(size_bytes):
+            return False
+        if (
+            row.live + row.scheduled < QUEUE_UNCOUNTED_MESSAGES_MAX
+            and row.live_bytes + row.scheduled_bytes < QUEUE_UNCOUNTED_BYTES_MAX
+        ):
+            return True
+        state = self._space.state
+        if percent := quotas.of(state).queue_share_percent:
+            sources = shares.sources_of(message.sender_id, message.group_id)
+            if not shares.have_room(state, self.key, row, sources, percent, (1, size_bytes)):
+                return False
+            self._sources = sources
+        return True
+
+    def may_grow(self, entry: EntryRow, growth: int) -> bool:
+        """Returns whether the quota and the shares allow a queued or scheduled entry to grow."""
+        row, state = self.row, self._space.state
+        percent = quotas.of(state).queue_share_percent or 100
+        if growth <= 0:
+            return True
+        if row.live_bytes + row.scheduled_bytes + growth > queues.BYTES_MAX:
+            return False
+        return shares.have_room(state, self.key, row, entry.sources, percent, (0, growth))
+
+    def resize(self, entry: EntryRow, growth: int, is_scheduled: bool) -> None:
+        """Counts a change in the size of a queued or scheduled entry, whose row the caller rewrites."""
+        if is_scheduled:
+            self.row.scheduled_bytes += growth
+        else:
+            self.row.live_bytes += growth
+        shares.add(self._space, self.key, entry.sources, 0, growth)
+
     # --- adding messages --------------------------------------------------------------------------
 
     def append(self, entry: EntryRow, encoded: bytes) -> int:
@@ -68,6 +129,8 @@ class OpenQueue:
         seq = row.next_seq
         if entry.collapse_key:
             self._collapse(entry, seq)
+        if self._sources or entry.sources:
+            encoded = self._count(entry, encoded)
         self._space.put(keys.entry_key(self.key, seq), encoded, None)
         if entry.own_expiry:
             self._space.put(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW, None)
@@ -78,15 +141,36 @@ class OpenQueue:
         self._add_deadline(entry.expire_ms)
         return seq
 
-    def drop(self) -> None:
-        """Counts a message for which there is no room, and closes the queue."""
-        if self._space.level >= features.DROP_COUNTS:
-            self.row.dropped += 1
-            self.close()
+    def _count(self, entry: EntryRow, encoded: bytes) -> bytes:
+        """Counts an entry against its shares, and returns its row. Other queues may get the same entry."""
+        if self._sources:
+            entry = replace(entry, sources=self._sources)
+            encoded, self._sources = entry.encode(), b""
+        shares.add(self._space, self.key, entry.sources, 1, entry.size_bytes)
+        return encoded
+
+    def drop(self, message: Outgoing, revision: int, is_recoverable: bool) -> None:
+        """Counts a message for which there is no room, and closes the queue. `is_recoverable`: the device can
+        make up for it by reading history."""
+        if self._space.level < features.DROP_COUNTS:
+            return
+        self.row.dropped += 1
+        if is_recoverable:
+            parsed = Message.FromString(message.encoded)
+            conversation = missed.conversation_of(parsed, self.user_id)
+            self.ask_to_synchronize(conversation, missed.unaffected_revision(parsed, revision))
+        self.close()
+
+    def ask_to_synchronize(self, conversation: missed.Conversation, after_revision: int) -> None:
+        """Appends a `synchronize` event, regardless of the quota."""
+        entry = missed.new_entry(self._space, self.key, self.user_id, conversation, after_revision)
+        self.append(entry, entry.encode())
 
     def schedule(self, entry: EntryRow, encoded: bytes, due_ms: int) -> None:
         """Stores a scheduled message."""
         row = self.row
+        if self._sources or entry.sources:
+            encoded = self._count(entry, encoded)
         self._space.put(keys.scheduled_key(self.key, due_ms, self._space.revision), encoded, None)
         row.scheduled += 1
         row.scheduled_bytes += entry.size_bytes
@@ -98,6 +182,7 @@ class OpenQueue:
         self._space.delete(row_key, encoded)
         self.row.scheduled -= 1
         self.row.scheduled_bytes -= entry.size_bytes
+        shares.add(self._space, self.key, entry.sources, -1, -entry.size_bytes)
         return entry
 
     def _collapse(self, entry: EntryRow, seq: int) -> None:
@@ -135,6 +220,8 @@ class OpenQueue:
             space.delete(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW)
         if entry.collapse_key:
             space.delete(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq))
+        if entry.sources:
+            shares.add(space, self.key, entry.sources, -1, -entry.size_bytes)
         row.live -= 1
         row.live_bytes -= entry.size_bytes
         if seq == row.ack_floor + 1:

@@ -20,7 +20,7 @@ from kvraft.machine.users.core.invariants import (
     queue_subject,
     read_row,
 )
-from kvraft.machine.users.queues import bodies, push_feed, queues
+from kvraft.machine.users.queues import bodies, push_feed, queues, shares
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import message_pb2
 
@@ -38,6 +38,8 @@ class QueueCheck:
         self._key = keys.queue_key(user_id, device_id)
         self._queue = report.owner(self._key, QueueRow.decode, self._subject)
         self._counts = Counter[str]()
+        self._shares = Counter[tuple[bytes, str]]()
+        """By source: what the entries use, less what the source's row records."""
         self._first_seq = 0
         self._due_ms: int | None = None
         """The earliest deadline seen."""
@@ -55,6 +57,9 @@ class QueueCheck:
             case b"l":
                 self._counts["dead_letters"] += 1
                 self._body(EntryRow.decode(row))
+            case b"s":
+                messages, size_bytes = shares.decode(row)
+                self._shares.subtract({(name, "messages"): messages, (name, "bytes"): size_bytes})
             case b"t":
                 self._index_row("expiry", _U64.unpack_from(name, _U64.size)[0])
             case b"v":
@@ -62,6 +67,7 @@ class QueueCheck:
                 self._counts["scheduled"] += 1
                 self._counts["scheduled_bytes"] += entry.size_bytes
                 self._due(_U64.unpack_from(name)[0])
+                self._count_shares(entry)
                 self._body(entry)
             case _:
                 self._report.found(UNREADABLE_ROW, self._subject, f"row {rest.hex()} has an unknown kind")
@@ -73,6 +79,9 @@ class QueueCheck:
             return
         for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters"):
             self._report.compare(self._subject, what, getattr(row, what), self._counts[what])
+        for (source, what), difference in self._shares.items():
+            if difference:
+                self._counter(f"the share of source {source.hex()} is off by {difference} {what}")
         total = row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged + row.skipped
         if row.next_seq - 1 != total:
             self._counter(f"{row.next_seq - 1} sequence numbers were assigned, but {total} are accounted for")
@@ -96,6 +105,7 @@ class QueueCheck:
         if self._queue is not None and seq >= self._queue.next_seq:
             self._counter(f"message {seq} exists, but the next sequence number is {self._queue.next_seq}")
         self._due(entry.expire_ms)
+        self._count_shares(entry)
         self._body(entry)
         state = self._report.state
         if entry.collapse_key and state.get(
@@ -104,6 +114,10 @@ class QueueCheck:
             self._misplaced(f"message {seq} is missing from the collapse key index")
         if entry.own_expiry and state.get(keys.expiry_key(self._key, entry.expire_ms, seq)) is None:
             self._misplaced(f"message {seq} is missing from the expiry index")
+
+    def _count_shares(self, entry: EntryRow) -> None:
+        for source in shares.split(entry.sources):
+            self._shares.update({(source, "messages"): 1, (source, "bytes"): entry.size_bytes})
 
     def _body(self, entry: EntryRow) -> None:
         if entry.body_id:

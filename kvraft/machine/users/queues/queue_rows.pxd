@@ -20,10 +20,10 @@ cdef class EntryRow:
     cdef public object size_bytes, revision, accept_ms, expire_ms, request_receipt, own_expiry
     cdef public object body_id, dead_ms, attempts
     cdef public str body_owner, collapse_key, reason
-    cdef public bytes message
+    cdef public bytes message, sources
 
     cpdef bytes encode(self)
 
-@cython.locals(owner=Py_ssize_t, key=Py_ssize_t, reason=Py_ssize_t)
+@cython.locals(owner=Py_ssize_t, key=Py_ssize_t, reason=Py_ssize_t, flags=Py_ssize_t)
 @cython.locals(key_at=Py_ssize_t, reason_at=Py_ssize_t, message_at=Py_ssize_t)
 cpdef EntryRow decode_entry(bytes row)

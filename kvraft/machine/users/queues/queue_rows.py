@@ -16,8 +16,9 @@ _BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
 """The first six fields. Sending and acknowledging leave the others at 0."""
 _BUSY_QUEUE_BYTES = _BUSY_QUEUE.size
 _PADDING = bytes(_BUSY_QUEUE_BYTES)
-# The numbers and flags in order, and the lengths of the three strings. The strings and the message follow.
-_ENTRY = struct.Struct("<IQQQ??QQBBBH")
+# The numbers and flags in order, and the lengths of the three strings. The strings, the sources and the
+# message follow. The second flag byte holds `own_expiry` plus the length of the sources, which is even.
+_ENTRY = struct.Struct("<IQQQ?BQQBBBH")
 _ENTRY_BYTES = _ENTRY.size
 
 
@@ -152,6 +153,8 @@ class EntryRow:
     """The reason for the last failure of a dead letter."""
     message: bytes = b""
     """An encoded `Message`."""
+    sources: bytes = b""
+    """Whose shares of the queue it counts against (`shares`), if any."""
 
     @staticmethod
     def decode(row: bytes) -> EntryRow:
@@ -169,7 +172,7 @@ class EntryRow:
             self.accept_ms,
             self.expire_ms,
             self.request_receipt,
-            self.own_expiry,
+            self.own_expiry + len(self.sources),
             self.body_id,
             self.dead_ms,
             self.attempts,
@@ -177,15 +180,15 @@ class EntryRow:
             len(key),
             len(reason),
         )
-        return b"".join((numbers, owner, key, reason, self.message))
+        return b"".join((numbers, owner, key, reason, self.sources, self.message))
 
 
 def decode_entry(row: bytes) -> EntryRow:
     """`EntryRow.decode` as a function, which compiled code calls directly."""
-    size, revision, accepted, expiry, receipt, own_expiry, body, died, attempts, owner, key, reason = (
+    size, revision, accepted, expiry, receipt, flags, body, died, attempts, owner, key, reason = (
         _ENTRY.unpack_from(row)
     )
-    entry = EntryRow(size, revision, accepted, expiry, receipt, own_expiry, body, died, attempts)
+    entry = EntryRow(size, revision, accepted, expiry, receipt, flags & 1 == 1, body, died, attempts)
     key_at = _ENTRY_BYTES + owner
     reason_at = key_at + key
     message_at = reason_at + reason
@@ -193,5 +196,8 @@ def decode_entry(row: bytes) -> EntryRow:
         entry.body_owner = row[_ENTRY_BYTES:key_at].decode()
         entry.collapse_key = row[key_at:reason_at].decode()
         entry.reason = row[reason_at:message_at].decode()
+    if flags > 1:
+        entry.sources = row[message_at : message_at + (flags & ~1)]
+        message_at += len(entry.sources)
     entry.message = row[message_at:]
     return entry

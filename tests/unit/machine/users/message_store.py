@@ -6,12 +6,13 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
+from kvraft.api.limits import SYNCHRONIZE_EVENTS_MAX
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user, users_after
-from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues import queues, shares
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.queues.queues import QueuedMessage
 from kvraft.rescue import numbering
@@ -191,7 +192,7 @@ def _check_queue(
     expected_due: set[bytes],
 ) -> None:
     key = keys.queue_key(user_id, device_id)
-    parts: dict[bytes, dict[bytes, bytes]] = {tag: {} for tag in (b"e", b"k", b"l", b"t", b"v")}
+    parts: dict[bytes, dict[bytes, bytes]] = {tag: {} for tag in (b"e", b"k", b"l", b"s", b"t", b"v")}
     for row_key, row in rows.items():
         if row_key.startswith(key) and row_key != key:
             parts[row_key[len(key) : len(key) + 1]][row_key] = row
@@ -214,8 +215,14 @@ def _check_queue(
     assert header.dead_letters == len(letters)
     assert header.ack_floor == min(entries, default=header.next_seq) - 1
     assert max(entries, default=0) < header.next_seq
-    assert header.live + header.scheduled <= queues.MESSAGES_MAX
-    assert header.live_bytes + header.scheduled_bytes <= queues.BYTES_MAX
+    exempt = [entry.size_bytes for entry in entries.values() if entry.collapse_key.startswith("sync:")]
+    assert len(exempt) <= SYNCHRONIZE_EVENTS_MAX + 1
+    assert header.live + header.scheduled - len(exempt) <= queues.MESSAGES_MAX
+    assert header.live_bytes + header.scheduled_bytes - sum(exempt) <= queues.BYTES_MAX
+    sources = {
+        each for entry in (*entries.values(), *scheduled.values()) for each in shares.split(entry.sources)
+    }
+    assert set(parts[b"s"]) == {keys.share_key(key, each) for each in sources}
     assert not header.attempts or header.suspect_seq == header.ack_floor + 1
     assert parts[b"k"] == {
         keys.collapse_row_key(key, entry.collapse_key): seq.to_bytes(8)

@@ -1,0 +1,67 @@
+"""The `synchronize` event, which tells a device to read history for what its queue did not deliver.
+
+A queue holds one such event per conversation, even when it is full, and the event does not expire. A later
+one replaces it, because the device may have acted on it already.
+"""
+
+from __future__ import annotations
+
+from kvraft.api.limits import HISTORY_AGE_MS_MAX, SYNCHRONIZE_EVENTS_MAX
+from kvraft.machine.plain import outgoing
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import collapse_keys, queues, shares
+from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry
+from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, Message
+
+Conversation = tuple[str, str]
+"""Peer ID and group ID, of which one is empty."""
+ANY: Conversation = ("", "")
+_SOURCE = bytes(8)
+"""Counts these events in a queue (`shares`)."""
+
+
+def conversation_of(message: Message, user_id: str) -> Conversation:
+    """Returns the conversation of a message that is queued for a user."""
+    if message.group_id:
+        return "", message.group_id
+    return message.user_id if message.sender_id == user_id else message.sender_id, ""
+
+
+def unaffected_revision(message: Message, revision: int) -> int:
+    """Returns the revision up to which history is unaffected by the message accepted at `revision`."""
+    return (message.event.edited.revision or message.event.deleted.revision or revision) - 1
+
+
+def new_entry(
+    space: UserSpace, queue_key: bytes, user_id: str, conversation: Conversation, after_revision: int
+) -> EntryRow:
+    """Returns the event to append. It covers the one that it will replace."""
+    earlier = _find(space, queue_key, conversation)
+    count = shares.decode(space.get(keys.share_key(queue_key, _SOURCE)))[0]
+    if earlier is None and count >= SYNCHRONIZE_EVENTS_MAX:
+        conversation, earlier = ANY, _find(space, queue_key, ANY)
+    event = Message(message_id=f"event-{space.revision}", user_id=user_id, content_type=CONTENT_TYPE_EVENT)
+    body = event.event.synchronize
+    body.SetInParent()
+    body.after_revision = min(after_revision, after_revision if earlier is None else earlier)
+    if conversation[0]:
+        body.peer_id = conversation[0]
+    elif conversation[1]:
+        body.group_id = conversation[1]
+    message, expire_ms = outgoing(event), space.clock_ms + HISTORY_AGE_MS_MAX
+    entry = EntryRow(queues.size_of(message), space.revision, space.clock_ms, expire_ms, False, True)
+    entry.collapse_key, entry.message, entry.sources = _key(conversation), message.encoded, _SOURCE
+    return entry
+
+
+def _key(conversation: Conversation) -> str:
+    return collapse_keys.internal("sync", *conversation)
+
+
+def _find(space: UserSpace, queue_key: bytes, conversation: Conversation) -> int | None:
+    """Returns `after_revision` of the queued event for a conversation, if there is one."""
+    found = collapse_keys.find(space, queue_key, _key(conversation))
+    if found is None:
+        return None
+    return queues.message_of(space.state, decode_entry(found[1])).event.synchronize.after_revision
