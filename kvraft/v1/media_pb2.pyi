@@ -115,7 +115,7 @@ PUSH_OUTCOME_RETRY: _message_pb2.PushOutcome
 PUSH_OUTCOME_TOKEN_INVALID: _message_pb2.PushOutcome
 
 class UploadMediaRequest(_message.Message):
-    __slots__ = ("user_id", "media_id", "mime_type", "size_bytes", "sha256", "ttl", "data")
+    __slots__ = ("user_id", "media_id", "mime_type", "size_bytes", "sha256", "ttl", "data", "file_name")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
     MIME_TYPE_FIELD_NUMBER: _ClassVar[int]
@@ -123,6 +123,7 @@ class UploadMediaRequest(_message.Message):
     SHA256_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
+    FILE_NAME_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     media_id: str
     mime_type: str
@@ -130,7 +131,8 @@ class UploadMediaRequest(_message.Message):
     sha256: bytes
     ttl: _duration_pb2.Duration
     data: bytes
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., data: _Optional[bytes] = ...) -> None: ...
+    file_name: str
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., data: _Optional[bytes] = ..., file_name: _Optional[str] = ...) -> None: ...
 
 class UploadMediaResponse(_message.Message):
     __slots__ = ("header", "media", "duplicate")

@@ -964,20 +964,22 @@ class AcknowledgePushEntriesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ...) -> None: ...
 
 class Media(_message.Message):
-    __slots__ = ("user_id", "media_id", "ref", "create_time", "expire_time", "references")
+    __slots__ = ("user_id", "media_id", "ref", "create_time", "expire_time", "references", "file_name")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
     REF_FIELD_NUMBER: _ClassVar[int]
     CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     REFERENCES_FIELD_NUMBER: _ClassVar[int]
+    FILE_NAME_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     media_id: str
     ref: MediaRef
     create_time: _timestamp_pb2.Timestamp
     expire_time: _timestamp_pb2.Timestamp
     references: int
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., ref: _Optional[_Union[MediaRef, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., references: _Optional[int] = ...) -> None: ...
+    file_name: str
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., ref: _Optional[_Union[MediaRef, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., references: _Optional[int] = ..., file_name: _Optional[str] = ...) -> None: ...
 
 class DeleteMediaRequest(_message.Message):
     __slots__ = ("user_id", "media_id", "request_id")
@@ -998,7 +1000,7 @@ class DeleteMediaResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class ReserveMediaCommand(_message.Message):
-    __slots__ = ("user_id", "media_id", "object_name", "mime_type", "size_bytes", "sha256", "quota_bytes", "timeout_ms")
+    __slots__ = ("user_id", "media_id", "object_name", "mime_type", "size_bytes", "sha256", "quota_bytes", "timeout_ms", "file_name")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
     OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -1007,6 +1009,7 @@ class ReserveMediaCommand(_message.Message):
     SHA256_FIELD_NUMBER: _ClassVar[int]
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    FILE_NAME_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     media_id: str
     object_name: bytes
@@ -1015,7 +1018,8 @@ class ReserveMediaCommand(_message.Message):
     sha256: bytes
     quota_bytes: int
     timeout_ms: int
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., quota_bytes: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    file_name: str
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., quota_bytes: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., file_name: _Optional[str] = ...) -> None: ...
 
 class ReserveMediaResponse(_message.Message):
     __slots__ = ("media",)

@@ -1,13 +1,13 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable
-from typing import ClassVar as _ClassVar, Optional as _Optional
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class MediaRow(_message.Message):
-    __slots__ = ("object_name", "mime_type", "size_bytes", "sha256", "create_ms", "expire_ms", "due_ms", "references", "withdrawn_create_ms")
+    __slots__ = ("object_name", "mime_type", "size_bytes", "sha256", "create_ms", "expire_ms", "due_ms", "references", "withdrawn_create_ms", "file_name")
     OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
     MIME_TYPE_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,7 @@ class MediaRow(_message.Message):
     DUE_MS_FIELD_NUMBER: _ClassVar[int]
     REFERENCES_FIELD_NUMBER: _ClassVar[int]
     WITHDRAWN_CREATE_MS_FIELD_NUMBER: _ClassVar[int]
+    FILE_NAME_FIELD_NUMBER: _ClassVar[int]
     object_name: bytes
     mime_type: str
     size_bytes: int
@@ -26,7 +27,8 @@ class MediaRow(_message.Message):
     due_ms: int
     references: int
     withdrawn_create_ms: int
-    def __init__(self, object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., references: _Optional[int] = ..., withdrawn_create_ms: _Optional[int] = ...) -> None: ...
+    file_name: str
+    def __init__(self, object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., references: _Optional[int] = ..., withdrawn_create_ms: _Optional[int] = ..., file_name: _Optional[str] = ...) -> None: ...
 
 class MediaShareRow(_message.Message):
     __slots__ = ("revision", "readers", "group_id", "excluded", "is_unchecked")
@@ -41,6 +43,46 @@ class MediaShareRow(_message.Message):
     excluded: _containers.RepeatedScalarFieldContainer[bytes]
     is_unchecked: bool
     def __init__(self, revision: _Optional[int] = ..., readers: _Optional[_Iterable[bytes]] = ..., group_id: _Optional[str] = ..., excluded: _Optional[_Iterable[bytes]] = ..., is_unchecked: _Optional[bool] = ...) -> None: ...
+
+class MediaLinkRow(_message.Message):
+    __slots__ = ("file", "share", "due_ms", "expire_ms", "has_history", "holders", "keep_until_ms", "queued_until_ms", "probed_id", "is_changed", "is_withdrawn", "sender")
+    FILE_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
+    HAS_HISTORY_FIELD_NUMBER: _ClassVar[int]
+    HOLDERS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    QUEUED_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    PROBED_ID_FIELD_NUMBER: _ClassVar[int]
+    IS_CHANGED_FIELD_NUMBER: _ClassVar[int]
+    IS_WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    file: bytes
+    share: MediaShareRow
+    due_ms: int
+    expire_ms: int
+    has_history: bool
+    holders: int
+    keep_until_ms: int
+    queued_until_ms: int
+    probed_id: str
+    is_changed: bool
+    is_withdrawn: bool
+    sender: bytes
+    def __init__(self, file: _Optional[bytes] = ..., share: _Optional[_Union[MediaShareRow, _Mapping]] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., has_history: _Optional[bool] = ..., holders: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., queued_until_ms: _Optional[int] = ..., probed_id: _Optional[str] = ..., is_changed: _Optional[bool] = ..., is_withdrawn: _Optional[bool] = ..., sender: _Optional[bytes] = ...) -> None: ...
+
+class MediaHoldRow(_message.Message):
+    __slots__ = ("revision", "due_ms", "interval_ms", "is_delivered")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    INTERVAL_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_DELIVERED_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    due_ms: int
+    interval_ms: int
+    is_delivered: bool
+    def __init__(self, revision: _Optional[int] = ..., due_ms: _Optional[int] = ..., interval_ms: _Optional[int] = ..., is_delivered: _Optional[bool] = ...) -> None: ...
 
 class MediaUsageRow(_message.Message):
     __slots__ = ("files", "size_bytes")

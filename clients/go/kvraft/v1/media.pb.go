@@ -45,7 +45,10 @@ type UploadMediaRequest struct {
 	// the maximum.
 	Ttl *durationpb.Duration `protobuf:"bytes,6,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Next chunk of the content, at most 1 MiB. 256 KiB is a good size. May be empty.
-	Data          []byte `protobuf:"bytes,7,opt,name=data,proto3" json:"data,omitempty"`
+	Data []byte `protobuf:"bytes,7,opt,name=data,proto3" json:"data,omitempty"`
+	// Optional name under which readers save the file, such as `report.pdf`: at most 255 bytes,
+	// without control characters, `/` or `\`. Requires feature level 3.
+	FileName      string `protobuf:"bytes,8,opt,name=file_name,json=fileName,proto3" json:"file_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -127,6 +130,13 @@ func (x *UploadMediaRequest) GetData() []byte {
 		return x.Data
 	}
 	return nil
+}
+
+func (x *UploadMediaRequest) GetFileName() string {
+	if x != nil {
+		return x.FileName
+	}
+	return ""
 }
 
 // Response from UploadMedia.
@@ -775,7 +785,7 @@ var File_kvraft_v1_media_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xdd\x01\n" +
+	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xfa\x01\n" +
 	"\x12UploadMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1b\n" +
@@ -784,7 +794,8 @@ const file_kvraft_v1_media_proto_rawDesc = "" +
 	"size_bytes\x18\x04 \x01(\x04R\tsizeBytes\x12\x16\n" +
 	"\x06sha256\x18\x05 \x01(\fR\x06sha256\x12+\n" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x12\n" +
-	"\x04data\x18\a \x01(\fR\x04data\"\x8e\x01\n" +
+	"\x04data\x18\a \x01(\fR\x04data\x12\x1b\n" +
+	"\tfile_name\x18\b \x01(\tR\bfileName\"\x8e\x01\n" +
 	"\x13UploadMediaResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n" +
 	"\x05media\x18\x02 \x01(\v2\x10.kvraft.v1.MediaR\x05media\x12\x1c\n" +

@@ -5216,7 +5216,8 @@ func (x *AcknowledgePushEntriesResponse) GetAcknowledged() uint32 {
 // Metadata of a stored file.
 type Media struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// ID of the owner, who uploaded the file.
+	// ID of the owner, who uploaded the file. For the URI of a forwarded file, only the owner and
+	// the application see the original `user_id`, `media_id` and URI; others see those they asked for.
 	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	// ID of the file, unique per owner.
 	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
@@ -5229,7 +5230,9 @@ type Media struct {
 	// references the file, this is at most 24 hours after the upload by default.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// Number of messages that reference the file. Shown only to the owner and the application.
-	References    uint32 `protobuf:"varint,6,opt,name=references,proto3" json:"references,omitempty"`
+	References uint32 `protobuf:"varint,6,opt,name=references,proto3" json:"references,omitempty"`
+	// Name given at the upload, or empty.
+	FileName      string `protobuf:"bytes,7,opt,name=file_name,json=fileName,proto3" json:"file_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5304,6 +5307,13 @@ func (x *Media) GetReferences() uint32 {
 		return x.References
 	}
 	return 0
+}
+
+func (x *Media) GetFileName() string {
+	if x != nil {
+		return x.FileName
+	}
+	return ""
 }
 
 // Request for DeleteMedia.
@@ -5444,7 +5454,9 @@ type ReserveMediaCommand struct {
 	// Quota per user in bytes (0: no quota).
 	QuotaBytes uint64 `protobuf:"varint,7,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	// Milliseconds until the reservation expires.
-	TimeoutMs     uint64 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	TimeoutMs uint64 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// Name of the file, or empty.
+	FileName      string `protobuf:"bytes,9,opt,name=file_name,json=fileName,proto3" json:"file_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5533,6 +5545,13 @@ func (x *ReserveMediaCommand) GetTimeoutMs() uint64 {
 		return x.TimeoutMs
 	}
 	return 0
+}
+
+func (x *ReserveMediaCommand) GetFileName() string {
+	if x != nil {
+		return x.FileName
+	}
+	return ""
 }
 
 // Internal: result of ReserveMediaCommand.
@@ -7394,7 +7413,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"w\n" +
 	"\x1eAcknowledgePushEntriesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
-	"\facknowledged\x18\x02 \x01(\rR\facknowledged\"\xfc\x01\n" +
+	"\facknowledged\x18\x02 \x01(\rR\facknowledged\"\x99\x02\n" +
 	"\x05Media\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12%\n" +
@@ -7405,7 +7424,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"expireTime\x12\x1e\n" +
 	"\n" +
 	"references\x18\x06 \x01(\rR\n" +
-	"references\"}\n" +
+	"references\x12\x1b\n" +
+	"\tfile_name\x18\a \x01(\tR\bfileName\"}\n" +
 	"\x12DeleteMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x123\n" +
@@ -7413,7 +7433,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"b\n" +
 	"\x13DeleteMediaResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xfe\x01\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\x9b\x02\n" +
 	"\x13ReserveMediaCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1f\n" +
@@ -7426,7 +7446,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vquota_bytes\x18\a \x01(\x04R\n" +
 	"quotaBytes\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\b \x01(\x04R\ttimeoutMs\">\n" +
+	"timeout_ms\x18\b \x01(\x04R\ttimeoutMs\x12\x1b\n" +
+	"\tfile_name\x18\t \x01(\tR\bfileName\">\n" +
 	"\x14ReserveMediaResponse\x12&\n" +
 	"\x05media\x18\x01 \x01(\v2\x10.kvraft.v1.MediaR\x05media\"\xb2\x02\n" +
 	"\x13UpdateUploadCommand\x12\x17\n" +
