@@ -20,6 +20,7 @@ cdef class Outgoing:
     cdef public bint request_receipt
     cdef public object view
     cdef public bint keep_history, copy_to_sender
+    cdef public object disappear_ms
 
 @cython.final
 cdef class Acknowledgement:

@@ -49,6 +49,8 @@ class Outgoing:
     keep_history: bool = False
     copy_to_sender: bool = False
     """The options of the request."""
+    disappear_ms: int = 0
+    """`Message.disappear_time`, or 0."""
 
 
 @dataclass
@@ -80,6 +82,10 @@ def outgoing(message: message_pb2.Message) -> Outgoing:
         message.media if message.HasField("media") else None,
         message.conversation_id,
         message.request_receipt,
+        0,
+        False,
+        False,
+        message.disappear_time.ToMilliseconds() if message.HasField("disappear_time") else 0,
     )
 
 
@@ -171,6 +177,7 @@ def _outgoing(reader: Reader) -> Outgoing | None:
     message.content_type = reader.integer(6, _INT32_MAX)
     message.payload = reader.data(7)
     message.media = None
+    message.disappear_ms = 0
     message.conversation_id = reader.text(9)
     is_time_valid = True
     if message_end := reader.enter(10):  # client_time

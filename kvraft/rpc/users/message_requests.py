@@ -177,6 +177,8 @@ def _check_message(message: message_pb2.Message) -> None:
         raise invalid("message.event", "must not be set; only the server generates events")
     if message.HasField("edit_time"):
         raise invalid("message.edit_time", "must not be set; use EditMessage")
+    if message.HasField("disappear_time"):
+        raise invalid("message.disappear_time", "must not be set; set the conversation's disappear_after")
 
 
 def _check_origin(message_id: str, sender_id: str, sender_device_id: str) -> None:
