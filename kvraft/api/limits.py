@@ -152,6 +152,8 @@ HISTORY_MESSAGES_DEFAULT = 100_000
 """Default retention of history by count, per conversation."""
 HISTORY_MESSAGES_MAX = 10_000_000
 """Maximum retention of history by count, per conversation."""
+HISTORY_QUOTA_BYTES_MIN = 1 << 20
+"""Minimum history quota of a user or group."""
 READ_RECEIPT_MESSAGES_MAX = 1_000
 """Newest messages of one MarkRead whose senders receive a read receipt."""
 PUSH_TOKEN_BYTES_MAX = 4_096

@@ -269,6 +269,9 @@ class Reason(ReasonRow):
     SESSION_CLOSED = _row("ABORTED", "the session was closed")
     SESSION_EXPIRED = _row("ABORTED", "the session's lease expired or was revoked", "open a new session")
     SESSION_REVOKED = _row("UNAUTHENTICATED", "the user was logged out", "sign in again")
+    USER_SUSPENDED = _row(
+        "PERMISSION_DENIED", "the user is suspended", "wait until the suspension ends", number=29
+    )
 
     # --- prekeys --------------------------------------------------------------------------------
 
@@ -432,7 +435,7 @@ class Reason(ReasonRow):
     QUEUE_FULL = _row(
         "RESOURCE_EXHAUSTED",
         f"all recipient queues are full ({limits.QUEUE_MESSAGES_MAX:,} messages or "
-        f"{limits.QUEUE_BYTES_MAX >> 20} MiB each)",
+        f"{limits.QUEUE_BYTES_MAX >> 20} MiB each), or the sender or group has used up its share of them",
         "retry after the recipient has acknowledged messages",
         number=51,
     )
@@ -441,7 +444,7 @@ class Reason(ReasonRow):
     )
     TIME_NOT_AHEAD = _row(
         "INVALID_ARGUMENT",
-        "by the cluster's clock, the message has already expired or a timestamp is more than "
+        "by the cluster's clock, an expiry or end time has passed, or a message's time is more than "
         f"{limits.AHEAD_MS_MAX // limits.DAY_MS} days ahead",
         number=53,
     )

@@ -54,6 +54,7 @@ from kvraft.machine.space import KvSpace
 from kvraft.machine.users import commands as user_data
 from kvraft.machine.users import due
 from kvraft.machine.users.auth.rbac import rights_changed
+from kvraft.machine.users.core import quotas
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.messages import acknowledgements, sends
 from kvraft.machine.work import ENDLESS
@@ -165,6 +166,10 @@ class Machine:
                 answers.append((yield from self._apply_command(command, term)))
             yield AppliedGroup(group.origin_id, group.group_id, answers)
         self._write_memory()
+
+    def initialize(self, level: int) -> None:
+        """Applies the configuration that gives a cluster its first feature level."""
+        quotas.initialize(self._state, level)
 
     def skip_to(self, revision: int) -> None:
         """Advances the revision between two entries. Later changes get higher revisions."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
+from datetime import UTC, datetime
 from hashlib import sha256
 from weakref import WeakValueDictionary
 
@@ -54,6 +55,9 @@ class JwtCache:
             return Refused(Reason.SESSION_REVOKED)
         if user.issue_ms <= revocations.restore_time_ms(self._node.state):
             return Refused(Reason.CREDENTIALS_INVALID, "the token was issued before the cluster was restored")
+        if revision and (end_ms := revocations.suspension_end_ms(self._node.state, user.user_id, now_ms)):
+            end = datetime.fromtimestamp(end_ms // 1_000, UTC).isoformat(timespec="seconds")
+            return Refused(Reason.USER_SUSPENDED, f"the user is suspended until {end}")
         user.caller = Caller(user.caller.name, rights_revision=max(revision, self._auth_revision))
         return user
 

@@ -22,12 +22,13 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from google.protobuf import field_mask_pb2 as google_dot_protobuf_dot_field__mask__pb2
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"^\n\x06Quotas\x12\x1b\n\x13queue_share_percent\x18\x01 \x01(\r\x12\x1a\n\x12user_history_bytes\x18\x02 \x01(\x04\x12\x1b\n\x13group_history_bytes\x18\x03 \x01(\x04\"9\n\x11\x45xportUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\"N\n\x12\x45xportUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\r\n\x05lines\x18\x02 \x01(\x0c\"b\n\x10\x45raseUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"y\n\x11\x45raseUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x12\n\nerasure_id\x18\x03 \x01(\x04\x12\x14\n\x0cremoved_rows\x18\x04 \x01(\r\"^\n\x11GetErasureRequest\x12\x12\n\nerasure_id\x18\x01 \x01(\x04\x12\x35\n\x11remote_erase_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xb6\x02\n\x12GetErasureResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x61pplied\x18\x02 \x01(\x08\x12\x11\n\tlog_clean\x18\x03 \x01(\x08\x12\x13\n\x0bstate_clean\x18\x04 \x01(\x08\x12.\n\nclean_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x31\n\rbackups_until\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\rmedia_pending\x18\x07 \x01(\x08\x12.\n\nerase_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\nrewrite_id\x18\t \x01(\x04\")\n\x11\x43heckStateRequest\x12\x14\n\x0cmax_findings\x18\x01 \x01(\r\"\xe9\x01\n\x12\x43heckStateResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x37\n\x08\x66indings\x18\x02 \x03(\x0b\x32%.kvraft.v1.CheckStateResponse.Finding\x12\x14\n\x0c\x63hecked_rows\x18\x03 \x01(\x04\x12\x12\n\ntotal_rows\x18\x04 \x01(\x04\x12\x0c\n\x04\x64one\x18\x05 \x01(\x08\x1a\x37\n\x07\x46inding\x12\x0b\n\x03law\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\"\x83\x01\n\x17ListAuditEntriesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x86\x01\n\x18ListAuditEntriesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.AuditEntry\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\xc0\x04\n\nAuditEntry\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x06\x61\x63tion\x18\x03 \x01(\x0e\x32\x1c.kvraft.v1.AuditEntry.Action\x12\x16\n\x0euser_id_sha256\x18\x04 \x01(\x0c\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x11\n\tprincipal\x18\x06 \x01(\t\x12\x0f\n\x07subject\x18\x07 \x01(\t\x12\x17\n\x0fprevious_sha256\x18\x08 \x01(\x0c\"\xe4\x02\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x16\n\x12\x41\x43TION_EXPORT_USER\x10\x01\x12\x15\n\x11\x41\x43TION_ERASE_USER\x10\x02\x12\x16\n\x12\x41\x43TION_ENABLE_AUTH\x10\x03\x12\x17\n\x13\x41\x43TION_DISABLE_AUTH\x10\x04\x12\x16\n\x12\x41\x43TION_UPDATE_ROLE\x10\x05\x12\x16\n\x12\x41\x43TION_DELETE_ROLE\x10\x06\x12\x1b\n\x17\x41\x43TION_UPDATE_PRINCIPAL\x10\x07\x12\x1b\n\x17\x41\x43TION_DELETE_PRINCIPAL\x10\x08\x12\x17\n\x13\x41\x43TION_CREATE_TOKEN\x10\t\x12\x17\n\x13\x41\x43TION_DELETE_TOKEN\x10\n\x12\x18\n\x14\x41\x43TION_UPDATE_ISSUER\x10\x0b\x12\x18\n\x14\x41\x43TION_DELETE_ISSUER\x10\x0c\x12\x12\n\x0e\x41\x43TION_OPERATE\x10\r2\xe8\x03\n\x0c\x41\x64minService\x12\x61\n\nExportUser\x12\x1c.kvraft.v1.ExportUserRequest\x1a\x1d.kvraft.v1.ExportUserResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x01\x30\x01\x12Y\n\tEraseUser\x12\x1b.kvraft.v1.EraseUserRequest\x1a\x1c.kvraft.v1.EraseUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x02\x12V\n\nGetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x12X\n\nCheckState\x12\x1c.kvraft.v1.CheckStateRequest\x1a\x1d.kvraft.v1.CheckStateResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12h\n\x10ListAuditEntries\x12\".kvraft.v1.ListAuditEntriesRequest\x1a#.kvraft.v1.ListAuditEntriesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"^\n\x06Quotas\x12\x1b\n\x13queue_share_percent\x18\x01 \x01(\r\x12\x1a\n\x12user_history_bytes\x18\x02 \x01(\x04\x12\x1b\n\x13group_history_bytes\x18\x03 \x01(\x04\"\x12\n\x10GetQuotasRequest\"\x86\x01\n\x11GetQuotasResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12!\n\x06quotas\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Quotas\x12#\n\x08\x64\x65\x66\x61ults\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.Quotas\"\x93\x01\n\x13UpdateQuotasRequest\x12!\n\x06quotas\x18\x01 \x01(\x0b\x32\x11.kvraft.v1.Quotas\x12/\n\x0bupdate_mask\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"d\n\x14UpdateQuotasResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12!\n\x06quotas\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Quotas\"\x92\x01\n\x12SuspendUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12,\n\x08\x65nd_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x13\n\x04note\x18\x03 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"Y\n\x13SuspendUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x17\n\x0f\x63losed_sessions\x18\x02 \x01(\r\"j\n\x14GetUserStatusRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"\xb5\x01\n\x15GetUserStatusResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x37\n\x13suspension_end_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\rhistory_bytes\x18\x03 \x01(\x04\x12!\n\x06quotas\x18\x04 \x01(\x0b\x32\x11.kvraft.v1.Quotas\"9\n\x11\x45xportUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\"N\n\x12\x45xportUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\r\n\x05lines\x18\x02 \x01(\x0c\"b\n\x10\x45raseUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x13\n\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"y\n\x11\x45raseUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x12\n\nerasure_id\x18\x03 \x01(\x04\x12\x14\n\x0cremoved_rows\x18\x04 \x01(\r\"^\n\x11GetErasureRequest\x12\x12\n\nerasure_id\x18\x01 \x01(\x04\x12\x35\n\x11remote_erase_time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xb6\x02\n\x12GetErasureResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x61pplied\x18\x02 \x01(\x08\x12\x11\n\tlog_clean\x18\x03 \x01(\x08\x12\x13\n\x0bstate_clean\x18\x04 \x01(\x08\x12.\n\nclean_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x31\n\rbackups_until\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\rmedia_pending\x18\x07 \x01(\x08\x12.\n\nerase_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\nrewrite_id\x18\t \x01(\x04\")\n\x11\x43heckStateRequest\x12\x14\n\x0cmax_findings\x18\x01 \x01(\r\"\xe9\x01\n\x12\x43heckStateResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x37\n\x08\x66indings\x18\x02 \x03(\x0b\x32%.kvraft.v1.CheckStateResponse.Finding\x12\x14\n\x0c\x63hecked_rows\x18\x03 \x01(\x04\x12\x12\n\ntotal_rows\x18\x04 \x01(\x04\x12\x0c\n\x04\x64one\x18\x05 \x01(\x08\x1a\x37\n\x07\x46inding\x12\x0b\n\x03law\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\"\x83\x01\n\x17ListAuditEntriesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x86\x01\n\x18ListAuditEntriesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.AuditEntry\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\xf3\x04\n\nAuditEntry\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x06\x61\x63tion\x18\x03 \x01(\x0e\x32\x1c.kvraft.v1.AuditEntry.Action\x12\x16\n\x0euser_id_sha256\x18\x04 \x01(\x0c\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x11\n\tprincipal\x18\x06 \x01(\t\x12\x0f\n\x07subject\x18\x07 \x01(\t\x12\x17\n\x0fprevious_sha256\x18\x08 \x01(\x0c\"\x97\x03\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x16\n\x12\x41\x43TION_EXPORT_USER\x10\x01\x12\x15\n\x11\x41\x43TION_ERASE_USER\x10\x02\x12\x16\n\x12\x41\x43TION_ENABLE_AUTH\x10\x03\x12\x17\n\x13\x41\x43TION_DISABLE_AUTH\x10\x04\x12\x16\n\x12\x41\x43TION_UPDATE_ROLE\x10\x05\x12\x16\n\x12\x41\x43TION_DELETE_ROLE\x10\x06\x12\x1b\n\x17\x41\x43TION_UPDATE_PRINCIPAL\x10\x07\x12\x1b\n\x17\x41\x43TION_DELETE_PRINCIPAL\x10\x08\x12\x17\n\x13\x41\x43TION_CREATE_TOKEN\x10\t\x12\x17\n\x13\x41\x43TION_DELETE_TOKEN\x10\n\x12\x18\n\x14\x41\x43TION_UPDATE_ISSUER\x10\x0b\x12\x18\n\x14\x41\x43TION_DELETE_ISSUER\x10\x0c\x12\x12\n\x0e\x41\x43TION_OPERATE\x10\r\x12\x17\n\x13\x41\x43TION_SUSPEND_USER\x10\x0e\x12\x18\n\x14\x41\x43TION_UPDATE_QUOTAS\x10\x0f\x32\xeb\x06\n\x0c\x41\x64minService\x12\x61\n\nExportUser\x12\x1c.kvraft.v1.ExportUserRequest\x1a\x1d.kvraft.v1.ExportUserResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x01\x30\x01\x12Y\n\tEraseUser\x12\x1b.kvraft.v1.EraseUserRequest\x1a\x1c.kvraft.v1.EraseUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x03 \x02\x12V\n\nGetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x12\x61\n\x0bSuspendUser\x12\x1d.kvraft.v1.SuspendUserRequest\x1a\x1e.kvraft.v1.SuspendUserResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x03 \x02(\x03\x12h\n\rGetUserStatus\x12\x1f.kvraft.v1.GetUserStatusRequest\x1a .kvraft.v1.GetUserStatusResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x03\x12U\n\tGetQuotas\x12\x1b.kvraft.v1.GetQuotasRequest\x1a\x1c.kvraft.v1.GetQuotasResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x12]\n\x0cUpdateQuotas\x12\x1e.kvraft.v1.UpdateQuotasRequest\x1a\x1f.kvraft.v1.UpdateQuotasResponse\"\x0c\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x03\x12X\n\nCheckState\x12\x1c.kvraft.v1.CheckStateRequest\x1a\x1d.kvraft.v1.CheckStateResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12h\n\x10ListAuditEntries\x12\".kvraft.v1.ListAuditEntriesRequest\x1a#.kvraft.v1.ListAuditEntriesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,6 +36,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.admin_pb2', _glob
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
+  _globals['_SUSPENDUSERREQUEST'].fields_by_name['note']._loaded_options = None
+  _globals['_SUSPENDUSERREQUEST'].fields_by_name['note']._serialized_options = b'\260\273\030\200\002'
   _globals['_EXPORTUSERREQUEST'].fields_by_name['note']._loaded_options = None
   _globals['_EXPORTUSERREQUEST'].fields_by_name['note']._serialized_options = b'\260\273\030\200\002'
   _globals['_ERASEUSERREQUEST'].fields_by_name['note']._loaded_options = None
@@ -45,38 +48,62 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ADMINSERVICE'].methods_by_name['EraseUser']._serialized_options = b'\252\273\030\r\n\007user_id\030\003 \002'
   _globals['_ADMINSERVICE'].methods_by_name['GetErasure']._loaded_options = None
   _globals['_ADMINSERVICE'].methods_by_name['GetErasure']._serialized_options = b'\220\002\001\252\273\030\004\020\001\030\003'
+  _globals['_ADMINSERVICE'].methods_by_name['SuspendUser']._loaded_options = None
+  _globals['_ADMINSERVICE'].methods_by_name['SuspendUser']._serialized_options = b'\252\273\030\017\n\007user_id\030\003 \002(\003'
+  _globals['_ADMINSERVICE'].methods_by_name['GetUserStatus']._loaded_options = None
+  _globals['_ADMINSERVICE'].methods_by_name['GetUserStatus']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\003'
+  _globals['_ADMINSERVICE'].methods_by_name['GetQuotas']._loaded_options = None
+  _globals['_ADMINSERVICE'].methods_by_name['GetQuotas']._serialized_options = b'\220\002\001\252\273\030\006\020\001\030\001(\003'
+  _globals['_ADMINSERVICE'].methods_by_name['UpdateQuotas']._loaded_options = None
+  _globals['_ADMINSERVICE'].methods_by_name['UpdateQuotas']._serialized_options = b'\252\273\030\010\020\001\030\003 \002(\003'
   _globals['_ADMINSERVICE'].methods_by_name['CheckState']._loaded_options = None
   _globals['_ADMINSERVICE'].methods_by_name['CheckState']._serialized_options = b'\220\002\001\252\273\030\004\020\001\030\003'
   _globals['_ADMINSERVICE'].methods_by_name['ListAuditEntries']._loaded_options = None
   _globals['_ADMINSERVICE'].methods_by_name['ListAuditEntries']._serialized_options = b'\220\002\001\252\273\030\004\020\001\030\003'
-  _globals['_QUOTAS']._serialized_start=120
-  _globals['_QUOTAS']._serialized_end=214
-  _globals['_EXPORTUSERREQUEST']._serialized_start=216
-  _globals['_EXPORTUSERREQUEST']._serialized_end=273
-  _globals['_EXPORTUSERRESPONSE']._serialized_start=275
-  _globals['_EXPORTUSERRESPONSE']._serialized_end=353
-  _globals['_ERASEUSERREQUEST']._serialized_start=355
-  _globals['_ERASEUSERREQUEST']._serialized_end=453
-  _globals['_ERASEUSERRESPONSE']._serialized_start=455
-  _globals['_ERASEUSERRESPONSE']._serialized_end=576
-  _globals['_GETERASUREREQUEST']._serialized_start=578
-  _globals['_GETERASUREREQUEST']._serialized_end=672
-  _globals['_GETERASURERESPONSE']._serialized_start=675
-  _globals['_GETERASURERESPONSE']._serialized_end=985
-  _globals['_CHECKSTATEREQUEST']._serialized_start=987
-  _globals['_CHECKSTATEREQUEST']._serialized_end=1028
-  _globals['_CHECKSTATERESPONSE']._serialized_start=1031
-  _globals['_CHECKSTATERESPONSE']._serialized_end=1264
-  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_start=1209
-  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_end=1264
-  _globals['_LISTAUDITENTRIESREQUEST']._serialized_start=1267
-  _globals['_LISTAUDITENTRIESREQUEST']._serialized_end=1398
-  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_start=1401
-  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_end=1535
-  _globals['_AUDITENTRY']._serialized_start=1538
-  _globals['_AUDITENTRY']._serialized_end=2114
-  _globals['_AUDITENTRY_ACTION']._serialized_start=1758
-  _globals['_AUDITENTRY_ACTION']._serialized_end=2114
-  _globals['_ADMINSERVICE']._serialized_start=2117
-  _globals['_ADMINSERVICE']._serialized_end=2605
+  _globals['_QUOTAS']._serialized_start=154
+  _globals['_QUOTAS']._serialized_end=248
+  _globals['_GETQUOTASREQUEST']._serialized_start=250
+  _globals['_GETQUOTASREQUEST']._serialized_end=268
+  _globals['_GETQUOTASRESPONSE']._serialized_start=271
+  _globals['_GETQUOTASRESPONSE']._serialized_end=405
+  _globals['_UPDATEQUOTASREQUEST']._serialized_start=408
+  _globals['_UPDATEQUOTASREQUEST']._serialized_end=555
+  _globals['_UPDATEQUOTASRESPONSE']._serialized_start=557
+  _globals['_UPDATEQUOTASRESPONSE']._serialized_end=657
+  _globals['_SUSPENDUSERREQUEST']._serialized_start=660
+  _globals['_SUSPENDUSERREQUEST']._serialized_end=806
+  _globals['_SUSPENDUSERRESPONSE']._serialized_start=808
+  _globals['_SUSPENDUSERRESPONSE']._serialized_end=897
+  _globals['_GETUSERSTATUSREQUEST']._serialized_start=899
+  _globals['_GETUSERSTATUSREQUEST']._serialized_end=1005
+  _globals['_GETUSERSTATUSRESPONSE']._serialized_start=1008
+  _globals['_GETUSERSTATUSRESPONSE']._serialized_end=1189
+  _globals['_EXPORTUSERREQUEST']._serialized_start=1191
+  _globals['_EXPORTUSERREQUEST']._serialized_end=1248
+  _globals['_EXPORTUSERRESPONSE']._serialized_start=1250
+  _globals['_EXPORTUSERRESPONSE']._serialized_end=1328
+  _globals['_ERASEUSERREQUEST']._serialized_start=1330
+  _globals['_ERASEUSERREQUEST']._serialized_end=1428
+  _globals['_ERASEUSERRESPONSE']._serialized_start=1430
+  _globals['_ERASEUSERRESPONSE']._serialized_end=1551
+  _globals['_GETERASUREREQUEST']._serialized_start=1553
+  _globals['_GETERASUREREQUEST']._serialized_end=1647
+  _globals['_GETERASURERESPONSE']._serialized_start=1650
+  _globals['_GETERASURERESPONSE']._serialized_end=1960
+  _globals['_CHECKSTATEREQUEST']._serialized_start=1962
+  _globals['_CHECKSTATEREQUEST']._serialized_end=2003
+  _globals['_CHECKSTATERESPONSE']._serialized_start=2006
+  _globals['_CHECKSTATERESPONSE']._serialized_end=2239
+  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_start=2184
+  _globals['_CHECKSTATERESPONSE_FINDING']._serialized_end=2239
+  _globals['_LISTAUDITENTRIESREQUEST']._serialized_start=2242
+  _globals['_LISTAUDITENTRIESREQUEST']._serialized_end=2373
+  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_start=2376
+  _globals['_LISTAUDITENTRIESRESPONSE']._serialized_end=2510
+  _globals['_AUDITENTRY']._serialized_start=2513
+  _globals['_AUDITENTRY']._serialized_end=3140
+  _globals['_AUDITENTRY_ACTION']._serialized_start=2733
+  _globals['_AUDITENTRY_ACTION']._serialized_end=3140
+  _globals['_ADMINSERVICE']._serialized_start=3143
+  _globals['_ADMINSERVICE']._serialized_end=4018
 # @@protoc_insertion_point(module_scope)

@@ -1,5 +1,6 @@
 import datetime
 
+from google.protobuf import field_mask_pb2 as _field_mask_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
@@ -21,6 +22,80 @@ class Quotas(_message.Message):
     user_history_bytes: int
     group_history_bytes: int
     def __init__(self, queue_share_percent: _Optional[int] = ..., user_history_bytes: _Optional[int] = ..., group_history_bytes: _Optional[int] = ...) -> None: ...
+
+class GetQuotasRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetQuotasResponse(_message.Message):
+    __slots__ = ("header", "quotas", "defaults")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    DEFAULTS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    quotas: Quotas
+    defaults: Quotas
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., defaults: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
+
+class UpdateQuotasRequest(_message.Message):
+    __slots__ = ("quotas", "update_mask", "request_id")
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    UPDATE_MASK_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    quotas: Quotas
+    update_mask: _field_mask_pb2.FieldMask
+    request_id: _common_pb2.RequestId
+    def __init__(self, quotas: _Optional[_Union[Quotas, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class UpdateQuotasResponse(_message.Message):
+    __slots__ = ("header", "quotas")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    quotas: Quotas
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
+
+class SuspendUserRequest(_message.Message):
+    __slots__ = ("user_id", "end_time", "note", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    END_TIME_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    end_time: _timestamp_pb2.Timestamp
+    note: str
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., note: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class SuspendUserResponse(_message.Message):
+    __slots__ = ("header", "closed_sessions")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    CLOSED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    closed_sessions: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., closed_sessions: _Optional[int] = ...) -> None: ...
+
+class GetUserStatusRequest(_message.Message):
+    __slots__ = ("user_id", "consistency", "min_revision")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    consistency: _common_pb2.Consistency
+    min_revision: int
+    def __init__(self, user_id: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+
+class GetUserStatusResponse(_message.Message):
+    __slots__ = ("header", "suspension_end_time", "history_bytes", "quotas")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SUSPENSION_END_TIME_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    suspension_end_time: _timestamp_pb2.Timestamp
+    history_bytes: int
+    quotas: Quotas
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., suspension_end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., history_bytes: _Optional[int] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
 
 class ExportUserRequest(_message.Message):
     __slots__ = ("user_id", "note")
@@ -159,6 +234,8 @@ class AuditEntry(_message.Message):
         ACTION_UPDATE_ISSUER: _ClassVar[AuditEntry.Action]
         ACTION_DELETE_ISSUER: _ClassVar[AuditEntry.Action]
         ACTION_OPERATE: _ClassVar[AuditEntry.Action]
+        ACTION_SUSPEND_USER: _ClassVar[AuditEntry.Action]
+        ACTION_UPDATE_QUOTAS: _ClassVar[AuditEntry.Action]
     ACTION_UNSPECIFIED: AuditEntry.Action
     ACTION_EXPORT_USER: AuditEntry.Action
     ACTION_ERASE_USER: AuditEntry.Action
@@ -173,6 +250,8 @@ class AuditEntry(_message.Message):
     ACTION_UPDATE_ISSUER: AuditEntry.Action
     ACTION_DELETE_ISSUER: AuditEntry.Action
     ACTION_OPERATE: AuditEntry.Action
+    ACTION_SUSPEND_USER: AuditEntry.Action
+    ACTION_UPDATE_QUOTAS: AuditEntry.Action
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]

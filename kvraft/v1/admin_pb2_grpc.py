@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class AdminServiceStub:
-    """Exports and erases users, checks data integrity and reads the audit log. Served by every node.
+    """Exports, erases and suspends users, sets quotas, checks data integrity and reads the audit log.
+    Served by every node.
     """
 
     def __init__(self, channel):
@@ -50,6 +51,26 @@ class AdminServiceStub:
                 request_serializer=kvraft_dot_v1_dot_admin__pb2.GetErasureRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_admin__pb2.GetErasureResponse.FromString,
                 _registered_method=True)
+        self.SuspendUser = channel.unary_unary(
+                '/kvraft.v1.AdminService/SuspendUser',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.SuspendUserRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.SuspendUserResponse.FromString,
+                _registered_method=True)
+        self.GetUserStatus = channel.unary_unary(
+                '/kvraft.v1.AdminService/GetUserStatus',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.GetUserStatusRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.GetUserStatusResponse.FromString,
+                _registered_method=True)
+        self.GetQuotas = channel.unary_unary(
+                '/kvraft.v1.AdminService/GetQuotas',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.GetQuotasRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.GetQuotasResponse.FromString,
+                _registered_method=True)
+        self.UpdateQuotas = channel.unary_unary(
+                '/kvraft.v1.AdminService/UpdateQuotas',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasResponse.FromString,
+                _registered_method=True)
         self.CheckState = channel.unary_stream(
                 '/kvraft.v1.AdminService/CheckState',
                 request_serializer=kvraft_dot_v1_dot_admin__pb2.CheckStateRequest.SerializeToString,
@@ -63,7 +84,8 @@ class AdminServiceStub:
 
 
 class AdminServiceServicer:
-    """Exports and erases users, checks data integrity and reads the audit log. Served by every node.
+    """Exports, erases and suspends users, sets quotas, checks data integrity and reads the audit log.
+    Served by every node.
     """
 
     def ExportUser(self, request, context):
@@ -88,6 +110,39 @@ class AdminServiceServicer:
 
     def GetErasure(self, request, context):
         """Reports whether erased data has been physically removed from this node's log and state files.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SuspendUser(self, request, context):
+        """Suspends a user until a time, or ends the suspension. Their sessions end. Their JWTs, and
+        sessions, sends and edits in their name, are refused with PERMISSION_DENIED and reason
+        USER_SUSPENDED. Messages to them are still queued. Writes an audit entry. An unknown user returns
+        NOT_FOUND with reason USER_NOT_FOUND.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetUserStatus(self, request, context):
+        """Returns a user's suspension and the size of their history. An unknown user returns NOT_FOUND with
+        reason USER_NOT_FOUND.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetQuotas(self, request, context):
+        """Returns the cluster's quotas.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UpdateQuotas(self, request, context):
+        """Changes the cluster's quotas. Setting or lowering a history quota deletes the entries that exceed
+        it. Writes an audit entry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -127,6 +182,26 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     request_deserializer=kvraft_dot_v1_dot_admin__pb2.GetErasureRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_admin__pb2.GetErasureResponse.SerializeToString,
             ),
+            'SuspendUser': grpc.unary_unary_rpc_method_handler(
+                    servicer.SuspendUser,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.SuspendUserRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.SuspendUserResponse.SerializeToString,
+            ),
+            'GetUserStatus': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetUserStatus,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.GetUserStatusRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.GetUserStatusResponse.SerializeToString,
+            ),
+            'GetQuotas': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetQuotas,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.GetQuotasRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.GetQuotasResponse.SerializeToString,
+            ),
+            'UpdateQuotas': grpc.unary_unary_rpc_method_handler(
+                    servicer.UpdateQuotas,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasResponse.SerializeToString,
+            ),
             'CheckState': grpc.unary_stream_rpc_method_handler(
                     servicer.CheckState,
                     request_deserializer=kvraft_dot_v1_dot_admin__pb2.CheckStateRequest.FromString,
@@ -146,7 +221,8 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService:
-    """Exports and erases users, checks data integrity and reads the audit log. Served by every node.
+    """Exports, erases and suspends users, sets quotas, checks data integrity and reads the audit log.
+    Served by every node.
     """
 
     @staticmethod
@@ -220,6 +296,114 @@ class AdminService:
             '/kvraft.v1.AdminService/GetErasure',
             kvraft_dot_v1_dot_admin__pb2.GetErasureRequest.SerializeToString,
             kvraft_dot_v1_dot_admin__pb2.GetErasureResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SuspendUser(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/SuspendUser',
+            kvraft_dot_v1_dot_admin__pb2.SuspendUserRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.SuspendUserResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetUserStatus(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/GetUserStatus',
+            kvraft_dot_v1_dot_admin__pb2.GetUserStatusRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.GetUserStatusResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetQuotas(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/GetQuotas',
+            kvraft_dot_v1_dot_admin__pb2.GetQuotasRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.GetQuotasResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UpdateQuotas(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/UpdateQuotas',
+            kvraft_dot_v1_dot_admin__pb2.UpdateQuotasRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.UpdateQuotasResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -28,7 +28,7 @@ from kvraft.v1 import prekey_pb2 as kvraft_dot_v1_dot_prekey__pb2
 from kvraft.v1 import session_pb2 as kvraft_dot_v1_dot_session__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ckvraft/internal/v1/row.proto\x12\x12kvraft.internal.v1\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\",\n\x07\x41uthRow\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\"\xb4\x01\n\rRevocationRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x15\n\rwrite_time_ms\x18\x02 \x01(\x04\x12\x14\n\x0cuser_time_ms\x18\x03 \x01(\x04\x12\x39\n\x07\x64\x65vices\x18\x04 \x03(\x0b\x32(.kvraft.internal.v1.RevocationRow.Device\x1a)\n\x06\x44\x65vice\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0f\n\x07time_ms\x18\x02 \x01(\x04\"\x95\x02\n\x07UserRow\x12\"\n\x07\x64\x65vices\x18\x01 \x03(\x0b\x32\x11.kvraft.v1.Device\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x02 \x01(\x04\x12\x16\n\x0erevoke_time_ms\x18\x03 \x01(\x04\x12\x18\n\x10last_seen_day_ms\x18\x04 \x01(\x04\x12\x10\n\x08\x63ontacts\x18\x05 \x01(\r\x12\x18\n\x10\x64\x65leted_contacts\x18\x06 \x01(\r\x12\x1f\n\x17\x63ontacts_floor_revision\x18\x07 \x01(\x04\x12\x0f\n\x07\x62locked\x18\x08 \x01(\r\x12\x0e\n\x06groups\x18\t \x01(\r\x12)\n\x08settings\x18\n \x01(\x0b\x32\x17.kvraft.v1.UserSettings\"\xba\x01\n\x07PushRow\x12#\n\x05token\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12\x11\n\tcreate_ms\x18\x02 \x01(\x04\x12\x10\n\x08ready_ms\x18\x03 \x01(\x04\x12\x11\n\treturn_ms\x18\x04 \x01(\x04\x12\x16\n\x0elease_revision\x18\x05 \x01(\x04\x12\x12\n\nleased_seq\x18\x06 \x01(\x04\x12\x14\n\x0cnotified_seq\x18\x07 \x01(\x04\x12\x10\n\x08\x61ttempts\x18\x08 \x01(\r\"L\n\nPrekeysRow\x12\x14\n\x0cidentity_key\x18\x01 \x01(\x0c\x12(\n\rsigned_prekey\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Prekey\"s\n\x0cPrekeySetRow\x12\x10\n\x08one_time\x18\x01 \x01(\r\x12\x13\n\x0blast_key_id\x18\x02 \x01(\x04\x12\x14\n\x0ctaken_key_id\x18\x03 \x01(\x04\x12&\n\x0blast_resort\x18\x04 \x01(\x0b\x32\x11.kvraft.v1.Prekeyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ckvraft/internal/v1/row.proto\x12\x12kvraft.internal.v1\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\",\n\x07\x41uthRow\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\"\x84\x02\n\rRevocationRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x15\n\rwrite_time_ms\x18\x02 \x01(\x04\x12\x14\n\x0cuser_time_ms\x18\x03 \x01(\x04\x12\x39\n\x07\x64\x65vices\x18\x04 \x03(\x0b\x32(.kvraft.internal.v1.RevocationRow.Device\x12\x19\n\x11suspension_end_ms\x18\x05 \x01(\x04\x12\x1c\n\x14suspension_change_ms\x18\x06 \x01(\x04\x12\x15\n\rkeep_until_ms\x18\x07 \x01(\x04\x1a)\n\x06\x44\x65vice\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0f\n\x07time_ms\x18\x02 \x01(\x04\"\x95\x02\n\x07UserRow\x12\"\n\x07\x64\x65vices\x18\x01 \x03(\x0b\x32\x11.kvraft.v1.Device\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x02 \x01(\x04\x12\x16\n\x0erevoke_time_ms\x18\x03 \x01(\x04\x12\x18\n\x10last_seen_day_ms\x18\x04 \x01(\x04\x12\x10\n\x08\x63ontacts\x18\x05 \x01(\r\x12\x18\n\x10\x64\x65leted_contacts\x18\x06 \x01(\r\x12\x1f\n\x17\x63ontacts_floor_revision\x18\x07 \x01(\x04\x12\x0f\n\x07\x62locked\x18\x08 \x01(\r\x12\x0e\n\x06groups\x18\t \x01(\r\x12)\n\x08settings\x18\n \x01(\x0b\x32\x17.kvraft.v1.UserSettings\"\xba\x01\n\x07PushRow\x12#\n\x05token\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12\x11\n\tcreate_ms\x18\x02 \x01(\x04\x12\x10\n\x08ready_ms\x18\x03 \x01(\x04\x12\x11\n\treturn_ms\x18\x04 \x01(\x04\x12\x16\n\x0elease_revision\x18\x05 \x01(\x04\x12\x12\n\nleased_seq\x18\x06 \x01(\x04\x12\x14\n\x0cnotified_seq\x18\x07 \x01(\x04\x12\x10\n\x08\x61ttempts\x18\x08 \x01(\r\"L\n\nPrekeysRow\x12\x14\n\x0cidentity_key\x18\x01 \x01(\x0c\x12(\n\rsigned_prekey\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Prekey\"s\n\x0cPrekeySetRow\x12\x10\n\x08one_time\x18\x01 \x01(\r\x12\x13\n\x0blast_key_id\x18\x02 \x01(\x04\x12\x14\n\x0ctaken_key_id\x18\x03 \x01(\x04\x12&\n\x0blast_resort\x18\x04 \x01(\x0b\x32\x11.kvraft.v1.Prekeyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,15 +38,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_AUTHROW']._serialized_start=150
   _globals['_AUTHROW']._serialized_end=194
   _globals['_REVOCATIONROW']._serialized_start=197
-  _globals['_REVOCATIONROW']._serialized_end=377
-  _globals['_REVOCATIONROW_DEVICE']._serialized_start=336
-  _globals['_REVOCATIONROW_DEVICE']._serialized_end=377
-  _globals['_USERROW']._serialized_start=380
-  _globals['_USERROW']._serialized_end=657
-  _globals['_PUSHROW']._serialized_start=660
-  _globals['_PUSHROW']._serialized_end=846
-  _globals['_PREKEYSROW']._serialized_start=848
-  _globals['_PREKEYSROW']._serialized_end=924
-  _globals['_PREKEYSETROW']._serialized_start=926
-  _globals['_PREKEYSETROW']._serialized_end=1041
+  _globals['_REVOCATIONROW']._serialized_end=457
+  _globals['_REVOCATIONROW_DEVICE']._serialized_start=416
+  _globals['_REVOCATIONROW_DEVICE']._serialized_end=457
+  _globals['_USERROW']._serialized_start=460
+  _globals['_USERROW']._serialized_end=737
+  _globals['_PUSHROW']._serialized_start=740
+  _globals['_PUSHROW']._serialized_end=926
+  _globals['_PREKEYSROW']._serialized_start=928
+  _globals['_PREKEYSROW']._serialized_end=1004
+  _globals['_PREKEYSETROW']._serialized_start=1006
+  _globals['_PREKEYSETROW']._serialized_end=1121
 # @@protoc_insertion_point(module_scope)

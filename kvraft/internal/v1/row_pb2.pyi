@@ -19,7 +19,7 @@ class AuthRow(_message.Message):
     def __init__(self, enabled: _Optional[bool] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class RevocationRow(_message.Message):
-    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices")
+    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices", "suspension_end_ms", "suspension_change_ms", "keep_until_ms")
     class Device(_message.Message):
         __slots__ = ("digest", "time_ms")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -31,11 +31,17 @@ class RevocationRow(_message.Message):
     WRITE_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     USER_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     DEVICES_FIELD_NUMBER: _ClassVar[int]
+    SUSPENSION_END_MS_FIELD_NUMBER: _ClassVar[int]
+    SUSPENSION_CHANGE_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     write_time_ms: int
     user_time_ms: int
     devices: _containers.RepeatedCompositeFieldContainer[RevocationRow.Device]
-    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ...) -> None: ...
+    suspension_end_ms: int
+    suspension_change_ms: int
+    keep_until_ms: int
+    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ...) -> None: ...
 
 class UserRow(_message.Message):
     __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups", "settings")

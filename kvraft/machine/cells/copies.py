@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import RowsCommand
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.cells import directory
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys
@@ -13,7 +13,7 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import ShardMap
 
 AUTH_ROWS = (keys.AUTH, keys.REVOCATION)
-"""The switch, roles, principals, tokens and issuers."""
+"""The switch, quotas, roles, principals, tokens and issuers."""
 
 
 def copy_map(space: UserSpace, shard_map: ShardMap) -> None:
@@ -31,7 +31,9 @@ def copy_auth(space: UserSpace, command: RowsCommand) -> None:
     """Replaces the auth rows with newer ones."""
     rows = {row.key: row.value for row in command.rows if AUTH_ROWS[0] <= row.key < AUTH_ROWS[1]}
     revision = row_pb2.AuthRow.FromString(rows.get(keys.AUTH, b"")).revision
-    if revision <= auth_revision(space.state):
+    current = auth_revision(space.state)
+    # At revision 0, a new cell gives up its default quotas if the cluster has none.
+    if revision <= current and (current or space.level < features.FAIR_SHARES):
         return
     space.advance_to(revision)  # open calls compare it with this cell's revisions
     stored = dict(space.state.scan(*AUTH_ROWS))

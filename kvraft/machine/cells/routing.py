@@ -22,6 +22,7 @@ _OPERATIONS = {
 }
 _OWNERS = {kind: [attrgetter(path) for path in operation.owners] for kind, operation in _OPERATIONS.items()}
 _OF_RESOURCES = {operation_pb2.RESOURCE_AUTH: HOME, operation_pb2.RESOURCE_PUSH_FEED: FEED}
+_OF_CELL_0 = ("bind_media_store", "update_quotas")
 _OF_EVERY_CELL = ("expire", "cell", "list", None)
 
 
@@ -43,7 +44,7 @@ def shard_of_command(command: command_pb2.Command) -> int | None:
         return None if kind in _OF_EVERY_CELL else HOME
     if owner_id := owner_of(command.user_data):
         return shard_of(owner_id)
-    if command.user_data.HasField("bind_media_store"):
+    if command.user_data.WhichOneof("command") in _OF_CELL_0:
         return HOME
     operation = _OPERATIONS.get(command.user_data.WhichOneof("command") or "")
     return None if operation is None else _OF_RESOURCES.get(operation.resource)

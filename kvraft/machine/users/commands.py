@@ -15,7 +15,16 @@ from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users import erasure
-from kvraft.machine.users.accounts import blocks, contacts, devices, prekeys, sessions, settings
+from kvraft.machine.users.accounts import (
+    blocks,
+    contacts,
+    devices,
+    prekeys,
+    quota_updates,
+    sessions,
+    settings,
+    suspensions,
+)
 from kvraft.machine.users.auth import audit, rbac
 from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Declaration, Steps
 from kvraft.machine.users.core.space import UserSpace

@@ -72,6 +72,8 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
             yield 0
     revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in found[0].devices}
     revocations.record(space, user_id, {"": found[0].revoke_time_ms, **revoked_ms})
+    if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
+        revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
     effects.send(space, user_id, [effects.HOME], Effect(space, "erasure", True))
     space.touched.erased = space.revision

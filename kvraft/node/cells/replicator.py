@@ -38,7 +38,8 @@ class Replicator:
     def __init__(self, host: Host, cell_id: int) -> None:
         self._host = host
         self._cell_id = cell_id
-        self._version = self._auth_revision = self._notice_revision = 0
+        self._version = self._notice_revision = 0
+        self._auth_revision: int | None = None
 
     async def replicate(self) -> bool:
         """Returns whether there was anything to send. Raises RequestError."""

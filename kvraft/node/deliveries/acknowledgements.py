@@ -60,34 +60,13 @@ class Acknowledged:
             acknowledge.nacks.add(seq=refusal.seq, reason=refusal.reason)
 
 
-class FailedDelivery:
-    """A receiver ended with messages that it had not acknowledged."""
-
-    __slots__ = ("device_id", "reason", "seq", "user_id")
-
-    def __init__(self, attachment: Attachment, seq: int, reason: str) -> None:
-        self.user_id, self.device_id = attachment.device
-        self.seq = seq
-        self.reason = reason
-
-    def fill(self, command: user_data_pb2.UserDataCommand) -> None:
-        """Makes an empty command count this failure."""
-        fail = command.fail_delivery
-        fail.user_id, fail.device_id = self.user_id, self.device_id
-        fail.seq, fail.reason = self.seq, self.reason
-
-
-Item = Acknowledged | FailedDelivery
-
-
 class Gathering:
     """What is to be proposed next, in the order in which it came."""
 
-    __slots__ = ("_acknowledged", "_failed", "_messages", "due_ms")
+    __slots__ = ("_acknowledged", "_messages", "due_ms")
 
     def __init__(self) -> None:
         self._acknowledged: dict[Attachment, Acknowledged] = {}
-        self._failed: list[FailedDelivery] = []
         self._messages = 0
         self.due_ms = NEVER_MS
         """When it is to be proposed."""
@@ -111,14 +90,9 @@ class Gathering:
         self._messages += messages
         self.due_ms = min(self.due_ms, due_ms if self._messages < MESSAGES_MAX else 0)
 
-    def fail(self, attachment: Attachment, seq: int, reason: str, *, due_ms: int) -> None:
-        """Adds a delivery that failed; what its receiver acknowledged before goes before."""
-        self._failed.append(FailedDelivery(attachment, seq, reason))
-        self.due_ms = min(self.due_ms, due_ms)
-
-    def take(self) -> Iterator[list[Item]]:
+    def take(self) -> Iterator[list[Acknowledged]]:
         """Everything, in proposals."""
-        items: list[Item] = [*self._acknowledged.values(), *self._failed]
+        items = list(self._acknowledged.values())
         self.clear()
         remaining = iter(items)
         while proposal := list(islice(remaining, COMMANDS_MAX)):
@@ -126,11 +100,11 @@ class Gathering:
 
     def clear(self) -> None:
         """Drops everything that is to be proposed."""
-        self._acknowledged, self._failed = {}, []
+        self._acknowledged = {}
         self._messages, self.due_ms = 0, NEVER_MS
 
 
-def proposal(items: Iterable[Item]) -> bytes:
+def proposal(items: Iterable[Acknowledged]) -> bytes:
     """Returns the command that does all of it."""
     command = command_pb2.Command()
     add = command.list.commands.add

@@ -7,7 +7,7 @@ from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_e
 from kvraft.node.deliveries.events cimport AckConfirmed, Delivered
 
 cdef class InFlight:
-    cdef public bint is_answered, is_sent
+    cdef public bint is_answered
     cdef public object size_bytes
 
 cdef class Attachment:
@@ -22,8 +22,6 @@ cdef class Attachment:
 
     cpdef bint has_room(self, size_bytes) except -1
     cpdef queued(self, seq, size_bytes)
-    @cython.locals(message=InFlight)
-    cpdef sent(self, seq)
     cpdef ended(self, seq)
     cpdef fill(self)
     cpdef QueueRow settle(self)

@@ -42,12 +42,10 @@ class Nack:
 class InFlight:
     """A message that is on its way, or at the receiver, and not acknowledged."""
 
-    __slots__ = ("is_answered", "is_sent", "size_bytes")
+    __slots__ = ("is_answered", "size_bytes")
 
     def __init__(self, size_bytes: int) -> None:
         self.size_bytes = size_bytes
-        self.is_sent = False
-        """Whether it has left the queue of the stream."""
         self.is_answered = False
         """Whether the receiver has acknowledged or refused it, which is not yet applied."""
 
@@ -139,12 +137,6 @@ class Attachment:
         self.in_flight_bytes += size_bytes
         self.delivered_seq = max(self.delivered_seq, seq)
 
-    def sent(self, seq: int) -> None:
-        """Notes that a message has left the queue of the stream."""
-        message = self.in_flight.get(seq)
-        if message is not None:
-            message.is_sent = True
-
     def ended(self, seq: int) -> None:
         """Notes that a message is gone, or has to come again."""
         self.in_flight_bytes -= self.in_flight.pop(seq).size_bytes
@@ -160,18 +152,6 @@ class Attachment:
             return True
         return any(
             number <= seq for numbers in (self.in_flight, self.again, self.delayed) for number in numbers
-        )
-
-    @property
-    def suspect(self) -> int | None:
-        """The oldest message that the receiver has and has not answered."""
-        return min(
-            (
-                seq
-                for seq, message in self.in_flight.items()
-                if message.is_sent and not message.is_answered and seq > self.ack_floor
-            ),
-            default=None,
         )
 
     # --- its queue ------------------------------------------------------------------------------

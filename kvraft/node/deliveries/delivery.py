@@ -11,9 +11,8 @@
 
 What is in flight is known here and nowhere else. A message leaves its queue when its acknowledgement is
 applied, never because it was sent; so whatever happens to the receiver, the stream or the leader, the next
-attachment begins again after the ack floor. An attachment that breaks off counts a failed delivery of the
-oldest message that its receiver had and did not answer, and of no other: where a message brings receivers
-down, it is that one. A leader that is deposed, or stops, counts nothing: it was not the receiver's fault.
+attachment begins again after the ack floor. Only a negative acknowledgement counts as a failed delivery: a
+lost connection says nothing about the message.
 
 An entry costs a look-up for each queue it touched, however many devices are attached. Everything runs in the
 owner's thread, between two awaits, without clock or I/O.
@@ -44,7 +43,6 @@ from kvraft.node.deliveries.acknowledgements import (
     RETRY_MS,
     Acknowledged,
     Gathering,
-    Item,
     proposal,
 )
 from kvraft.node.deliveries.attachment import Attachment, AttachOrder, Nack, Outlet
@@ -161,7 +159,6 @@ class DeliveryHub:
                 stream,
                 Reason.SLOW_CONSUMER,
                 f"the stream was not read for {READER_TIMEOUT_MS // 1000} s; attach again to resume",
-                failed=True,
             )
             self._stalled.pop(stream, None)
 
@@ -184,9 +181,9 @@ class DeliveryHub:
                 continue
             if end is None:
                 if self._epoch(device) != attachment.order.epoch:
-                    self._end(attachment, Reason.SESSION_SUPERSEDED, _SUPERSEDED, failed=True)
+                    self._end(attachment, Reason.SESSION_SUPERSEDED, _SUPERSEDED)
             else:
-                self._end(attachment, *_ENDS[end], failed=end is SessionEnd.EXPIRED)
+                self._end(attachment, *_ENDS[end])
 
     def lose_leadership(self, leader_id: int) -> None:
         """Ends all attachments: this node does not lead; `leader_id` does, if it is not 0."""
@@ -206,7 +203,7 @@ class DeliveryHub:
         """Ends every attachment and every stream; new ones end at once, until `reopen`."""
         self._is_shut = True
         for stream in list(self._streams):
-            self._end_stream(stream, Reason.SHUTTING_DOWN, f"{why}; attach at the next leader", failed=False)
+            self._end_stream(stream, Reason.SHUTTING_DOWN, f"{why}; attach at the next leader")
 
     def reopen(self) -> None:
         """Takes streams again."""
@@ -238,7 +235,7 @@ class DeliveryHub:
         device = order.user_id, order.device_id
         earlier = self._by_device.get(device)
         if earlier is not None:
-            self._end(earlier, Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN, failed=True)
+            self._end(earlier, Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN)
         self.share.add(stream.connection)
         row = queues.find(self._replica.state, *device)
         device_revision = self._registered(device)
@@ -313,7 +310,7 @@ class DeliveryHub:
         accept_time = Timestamp()
         accept_time.FromMilliseconds(machine.clock_ms)
         delivery = message_pb2.Delivery(
-            message=message, accept_time=accept_time, revision=machine.revision, attempt=1
+            message=message, accept_time=accept_time, attempt=1, ephemeral=True
         ).SerializeToString()
         size_bytes = queues.size_of(outgoing(message))
         count = 0
@@ -362,15 +359,9 @@ class DeliveryHub:
         return None if session is None else session.epoch
 
     def _end(
-        self,
-        attachment: Attachment,
-        reason: Reason | None,
-        message: str,
-        *,
-        leader_id: int = 0,
-        failed: bool = False,
+        self, attachment: Attachment, reason: Reason | None, message: str, *, leader_id: int = 0
     ) -> None:
-        """Ends an attachment. `failed`: that counts against the message which its receiver was at."""
+        """Ends an attachment."""
         stream, device = attachment.stream, attachment.device
         del self._by_device[device]
         self.share.give_back(stream.connection)
@@ -378,27 +369,20 @@ class DeliveryHub:
         if attachment.delayed:
             self._delays = [delay for delay in self._delays if delay[2] is not attachment]
             heapify(self._delays)
-        if failed and attachment.in_flight:
-            attachment.settle()
-            suspect = attachment.suspect
-            if suspect is not None:
-                self._gathering.fail(attachment, suspect, message, due_ms=self._gathered_ms)
         if attachment.delivered_seq > attachment.ack_floor:
             self._delivered[*device, self._registered(device)] = attachment.delivered_seq
             if len(self._delivered) > REMEMBERED_MAX:
                 del self._delivered[next(iter(self._delivered))]
         stream.queue(Closed(attachment.order.attachment_id, reason, message, leader_id))
 
-    def _end_stream(self, stream: DeliveryStream, reason: Reason, message: str, *, failed: bool) -> None:
+    def _end_stream(self, stream: DeliveryStream, reason: Reason, message: str) -> None:
         for attachment in list(stream.attachments.values()):
-            self._end(attachment, reason, message, failed=failed)
+            self._end(attachment, reason, message)
         stream.has_ended = True
         stream.on_ready()
 
     def _close_stream(self, stream: DeliveryStream) -> None:
-        self._end_stream(
-            stream, Reason.SESSION_CLOSED, "the receiver's stream ended without a detach", failed=True
-        )
+        self._end_stream(stream, Reason.SESSION_CLOSED, "the receiver's stream ended without a detach")
         self._streams.pop(stream, None)
         self._stalled.pop(stream, None)
 
@@ -408,19 +392,18 @@ class DeliveryHub:
 
     # --- acknowledgements -------------------------------------------------------------------------
 
-    def _answered(self, items: list[Item], answer: Answer | RequestError) -> None:
+    def _answered(self, items: list[Acknowledged], answer: Answer | RequestError) -> None:
         """Takes the answer to a proposal, which was applied or was not."""
         self._under_way -= 1
         if isinstance(answer, RequestError):
             for item in items:
-                if isinstance(item, Acknowledged):
-                    self._not_applied(item, answer)
+                self._not_applied(item, answer)
             return
         result = answer.result
         assert isinstance(result, ListResult), result
         for item, part in zip(items, result.answers, strict=True):
             each = part.result
-            if isinstance(item, Acknowledged) and self._is_attached(item.attachment):
+            if self._is_attached(item.attachment):
                 item.attachment.unconfirmed -= 1
                 if isinstance(each, Failed):
                     self._acknowledgement_refused(item.attachment, each)
@@ -462,8 +445,7 @@ class DeliveryHub:
             self.interrupt(attachment.stream)
             return
         error = request_error(failed)
-        superseded = failed.reason is Reason.SESSION_SUPERSEDED
-        self._end(attachment, error.reason, str(error), failed=superseded)
+        self._end(attachment, error.reason, str(error))
 
     def _not_applied(self, item: Acknowledged, error: RequestError) -> None:
         """Proposes again what was not applied: acknowledging twice does no harm. Where a refusal may have

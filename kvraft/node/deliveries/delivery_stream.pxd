@@ -10,7 +10,7 @@ cdef class DeliveryStream:
     cdef object _on_close, _queue, _stalled
     cdef readonly Py_ssize_t _queued_bytes
 
-    @cython.locals(attachment=Attachment, attachment_or_none=Attachment)
+    @cython.locals(attachment=Attachment)
     cpdef take(self)
     cpdef queue(self, event)
     cpdef mark(self, attachment)

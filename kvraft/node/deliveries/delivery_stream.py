@@ -68,9 +68,6 @@ class DeliveryStream:
         event = self._queue.popleft()
         if isinstance(event, Delivered):
             self._queued_bytes -= event.size_bytes
-            attachment_or_none = self.attachments.get(event.attachment_id)
-            if attachment_or_none is not None:
-                attachment_or_none.sent(event.seq)
         self._stalled.has_taken(self)
         return event
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from kvraft.api.limits import HISTORY_QUOTA_BYTES_MIN, NUMBER_MAX
 from kvraft.internal.v1 import command_pb2
-from kvraft.rpc.rules import Write, check_most
-from kvraft.rpc.users.field_rules import check_of
+from kvraft.machine.users.accounts import quota_updates
+from kvraft.rpc.rules import Write, check_most, invalid
+from kvraft.rpc.users.edit_checks import check_mask, check_timestamp
+from kvraft.rpc.users.field_rules import check_fields, check_of, validator
 from kvraft.v1 import admin_pb2
 
 FINDINGS_DEFAULT = 100
@@ -27,3 +30,22 @@ def check_max_findings(max_findings: int) -> int:
     """Returns how many findings a CheckState wants. Raises RequestError."""
     check_most("max_findings", max_findings, FINDINGS_MAX)
     return max_findings or FINDINGS_DEFAULT
+
+
+@validator(admin_pb2.SuspendUserRequest)
+def check_suspend(request: admin_pb2.SuspendUserRequest) -> None:
+    """Checks a SuspendUser."""
+    check_fields(request)
+    check_timestamp("end_time", request.end_time)
+
+
+@validator(admin_pb2.UpdateQuotasRequest)
+def check_update_quotas(request: admin_pb2.UpdateQuotasRequest) -> None:
+    """Checks an UpdateQuotas."""
+    check_mask("update_mask", request.update_mask, quota_updates.FIELDS)
+    check_most("quotas.queue_share_percent", request.quotas.queue_share_percent, 100)
+    for name in ("user_history_bytes", "group_history_bytes"):
+        value = getattr(request.quotas, name)
+        check_most(f"quotas.{name}", value, NUMBER_MAX)
+        if 0 < value < HISTORY_QUOTA_BYTES_MIN:
+            raise invalid(f"quotas.{name}", f"is {value:,}; give 0 or at least {HISTORY_QUOTA_BYTES_MIN:,}")

@@ -15,9 +15,9 @@ from contextlib import closing
 from datetime import timedelta
 
 from kvraft.machine.cells import residue
-from kvraft.machine.users.auth import audit
+from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, quotas
 from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
@@ -29,6 +29,7 @@ from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
 from kvraft.rpc.users import admin_requests
 from kvraft.rpc.users.export import export_across_cells, export_lines
+from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, common_pb2
@@ -138,6 +139,25 @@ class AdminServicer(UserService):
         if is_settled and progress.clean_ms is not None:
             response.clean_time.FromMilliseconds(progress.clean_ms)
         return response
+
+    async def GetUserStatus(
+        self, request: admin_pb2.GetUserStatusRequest, _context: Context
+    ) -> admin_pb2.GetUserStatusResponse:
+        check_fields(request)
+        state = await self._fresh(request.consistency, request.min_revision)
+        user_of(state, request.user_id)
+        response = admin_pb2.GetUserStatusResponse(header=self._header(), quotas=quotas.of(state))
+        if end_ms := revocations.suspension_end_ms(state, request.user_id, self._node.time_ms()):
+            response.suspension_end_time.FromMilliseconds(end_ms)
+        return response
+
+    async def GetQuotas(
+        self, _request: admin_pb2.GetQuotasRequest, _context: Context
+    ) -> admin_pb2.GetQuotasResponse:
+        await self._node.fresh()
+        await self._node.cells.refresh_auth()
+        current = quotas.of(self._node.state)
+        return admin_pb2.GetQuotasResponse(header=self._header(), quotas=current, defaults=quotas.DEFAULTS)
 
     async def CheckState(self, request: admin_pb2.CheckStateRequest, context: Context) -> None:
         findings_left = admin_requests.check_max_findings(request.max_findings)

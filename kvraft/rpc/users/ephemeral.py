@@ -12,6 +12,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_peer_pb2 import HandOverRequest, HandOverResponse
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import group_rows
+from kvraft.machine.users.messages import permissions
 from kvraft.machine.users.messages.recipients import recipients
 from kvraft.node import ephemeral
 from kvraft.node.refusals import request_error
@@ -60,7 +61,7 @@ async def _hand_over(
             cell_id = cells.cell_id if cells.serves(member_id) else cells.owner_of(member_id)
             by_cell.setdefault(cell_id, []).append(member_id)
         here = list(filter(cells.serves, by_cell.pop(cells.cell_id, ())))
-    to = recipients(node.state, message, here)
+    to = permissions.refusal(node.state, message, node.clock_ms) or recipients(node.state, message, here)
     if isinstance(to, Failed):
         raise request_error(to)
     parts = [ephemeral.to_recipients(node, message, to)]

@@ -4,7 +4,7 @@ Their commands and events pass through one forwarded stream for each cell, to it
 repeated until some cell responds to it, so a cell that is down does not disturb the rest of the stream.
 
 If an established attachment loses its cell, through a move or a failover, all attachments of the stream are
-closed with NOT_LEADER and without a failed delivery. That is what a failover looks like in an unsharded
+closed with NOT_LEADER. That is what a failover looks like in an unsharded
 cluster, and clients respond by attaching again.
 """
 
@@ -122,7 +122,7 @@ class Relay:
             self._detach_all()
 
     async def leave(self) -> None:
-        """Detaches everything before this node ends the stream, so that no delivery counts as failed."""
+        """Detaches everything before this node ends the stream, so that the client attaches again."""
         if self._legs:
             self._detach_all()
             await asyncio.sleep(_LEAVE_S)

@@ -22,6 +22,7 @@ from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.rules import Write, invalid, number, within
 from kvraft.rpc.users import (  # noqa: F401 - importing a module registers its validators
+    admin_requests,
     auth_requests,
     contact_requests,
     group_requests,

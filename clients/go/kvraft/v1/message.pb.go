@@ -2212,7 +2212,7 @@ type ReceiveCommand_Acknowledge_ struct {
 }
 
 type ReceiveCommand_Detach_ struct {
-	// Stops delivery for a device gracefully, without counting a failed attempt.
+	// Stops delivery for a device gracefully.
 	Detach *ReceiveCommand_Detach `protobuf:"bytes,3,opt,name=detach,proto3,oneof"`
 }
 
@@ -2507,9 +2507,10 @@ type Delivery struct {
 	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// Time at which the message was accepted, in replicated time.
 	AcceptTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=accept_time,json=acceptTime,proto3" json:"accept_time,omitempty"`
-	// Revision at which the message was accepted. It orders messages across senders.
+	// Revision at which the message was accepted, or 0 if it is ephemeral. It orders messages across
+	// senders.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Delivery attempt number: recorded failures plus 1.
+	// Delivery attempt number: recorded negative acknowledgements plus 1.
 	Attempt uint32 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// Whether the current leader knows of an earlier delivery of this message.
 	Redelivered bool `protobuf:"varint,6,opt,name=redelivered,proto3" json:"redelivered,omitempty"`

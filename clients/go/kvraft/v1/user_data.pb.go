@@ -66,6 +66,8 @@ type UserDataCommand struct {
 	//	*UserDataCommand_EraseUser
 	//	*UserDataCommand_RecordExport
 	//	*UserDataCommand_RecordOperation
+	//	*UserDataCommand_SuspendUser
+	//	*UserDataCommand_UpdateQuotas
 	//	*UserDataCommand_UpdateRole
 	//	*UserDataCommand_DeleteRole
 	//	*UserDataCommand_UpdatePrincipal
@@ -388,6 +390,24 @@ func (x *UserDataCommand) GetRecordOperation() *RecordOperationCommand {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_RecordOperation); ok {
 			return x.RecordOperation
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetSuspendUser() *SuspendUserRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_SuspendUser); ok {
+			return x.SuspendUser
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetUpdateQuotas() *UpdateQuotasRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_UpdateQuotas); ok {
+			return x.UpdateQuotas
 		}
 	}
 	return nil
@@ -739,7 +759,7 @@ type UserDataCommand_DeleteDeadLetters struct {
 }
 
 type UserDataCommand_FailDelivery struct {
-	// Internal, proposed by the leader: records a failed delivery.
+	// Internal, only in the logs of releases up to 0.3.0: records a failed delivery.
 	FailDelivery *FailDeliveryCommand `protobuf:"bytes,35,opt,name=fail_delivery,json=failDelivery,proto3,oneof"`
 }
 
@@ -756,6 +776,16 @@ type UserDataCommand_RecordExport struct {
 type UserDataCommand_RecordOperation struct {
 	// Internal: writes the audit entry for a cluster operation or a read of all data.
 	RecordOperation *RecordOperationCommand `protobuf:"bytes,42,opt,name=record_operation,json=recordOperation,proto3,oneof"`
+}
+
+type UserDataCommand_SuspendUser struct {
+	// Runs AdminService.SuspendUser.
+	SuspendUser *SuspendUserRequest `protobuf:"bytes,43,opt,name=suspend_user,json=suspendUser,proto3,oneof"`
+}
+
+type UserDataCommand_UpdateQuotas struct {
+	// Runs AdminService.UpdateQuotas.
+	UpdateQuotas *UpdateQuotasRequest `protobuf:"bytes,44,opt,name=update_quotas,json=updateQuotas,proto3,oneof"`
 }
 
 type UserDataCommand_UpdateRole struct {
@@ -935,6 +965,10 @@ func (*UserDataCommand_EraseUser) isUserDataCommand_Command() {}
 func (*UserDataCommand_RecordExport) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_RecordOperation) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_SuspendUser) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_UpdateQuotas) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_UpdateRole) isUserDataCommand_Command() {}
 
@@ -1351,6 +1385,8 @@ type UserDataResponse struct {
 	//	*UserDataResponse_EraseUser
 	//	*UserDataResponse_RecordExport
 	//	*UserDataResponse_RecordOperation
+	//	*UserDataResponse_SuspendUser
+	//	*UserDataResponse_UpdateQuotas
 	//	*UserDataResponse_UpdateRole
 	//	*UserDataResponse_DeleteRole
 	//	*UserDataResponse_UpdatePrincipal
@@ -1673,6 +1709,24 @@ func (x *UserDataResponse) GetRecordOperation() *RecordOperationResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_RecordOperation); ok {
 			return x.RecordOperation
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetSuspendUser() *SuspendUserResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_SuspendUser); ok {
+			return x.SuspendUser
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetUpdateQuotas() *UpdateQuotasResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_UpdateQuotas); ok {
+			return x.UpdateQuotas
 		}
 	}
 	return nil
@@ -2044,6 +2098,16 @@ type UserDataResponse_RecordOperation struct {
 	RecordOperation *RecordOperationResponse `protobuf:"bytes,42,opt,name=record_operation,json=recordOperation,proto3,oneof"`
 }
 
+type UserDataResponse_SuspendUser struct {
+	// Result of AdminService.SuspendUser.
+	SuspendUser *SuspendUserResponse `protobuf:"bytes,43,opt,name=suspend_user,json=suspendUser,proto3,oneof"`
+}
+
+type UserDataResponse_UpdateQuotas struct {
+	// Result of AdminService.UpdateQuotas.
+	UpdateQuotas *UpdateQuotasResponse `protobuf:"bytes,44,opt,name=update_quotas,json=updateQuotas,proto3,oneof"`
+}
+
 type UserDataResponse_UpdateRole struct {
 	// Result of AuthService.UpdateRole.
 	UpdateRole *UpdateRoleResponse `protobuf:"bytes,50,opt,name=update_role,json=updateRole,proto3,oneof"`
@@ -2221,6 +2285,10 @@ func (*UserDataResponse_EraseUser) isUserDataResponse_Response() {}
 func (*UserDataResponse_RecordExport) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_RecordOperation) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_SuspendUser) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_UpdateQuotas) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_UpdateRole) isUserDataResponse_Response() {}
 
@@ -2486,7 +2554,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xb2 \n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xbd!\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2524,7 +2592,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rrecord_export\x18) \x01(\v2\x1e.kvraft.v1.RecordExportCommandB\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x04 \x01H\x00R\frecordExport\x12Z\n" +
 	"\x10record_operation\x18* \x01(\v2!.kvraft.v1.RecordOperationCommandB\n" +
-	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\x0frecordOperation\x12?\n" +
+	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\x0frecordOperation\x12B\n" +
+	"\fsuspend_user\x18+ \x01(\v2\x1d.kvraft.v1.SuspendUserRequestH\x00R\vsuspendUser\x12E\n" +
+	"\rupdate_quotas\x18, \x01(\v2\x1e.kvraft.v1.UpdateQuotasRequestH\x00R\fupdateQuotas\x12?\n" +
 	"\vupdate_role\x182 \x01(\v2\x1c.kvraft.v1.UpdateRoleRequestH\x00R\n" +
 	"updateRole\x12?\n" +
 	"\vdelete_role\x183 \x01(\v2\x1c.kvraft.v1.DeleteRoleRequestH\x00R\n" +
@@ -2575,7 +2645,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xcc\x1f\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xd9 \n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2609,7 +2679,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
 	"erase_user\x18( \x01(\v2\x1c.kvraft.v1.EraseUserResponseH\x00R\teraseUser\x12F\n" +
 	"\rrecord_export\x18) \x01(\v2\x1f.kvraft.v1.RecordExportResponseH\x00R\frecordExport\x12O\n" +
-	"\x10record_operation\x18* \x01(\v2\".kvraft.v1.RecordOperationResponseH\x00R\x0frecordOperation\x12@\n" +
+	"\x10record_operation\x18* \x01(\v2\".kvraft.v1.RecordOperationResponseH\x00R\x0frecordOperation\x12C\n" +
+	"\fsuspend_user\x18+ \x01(\v2\x1e.kvraft.v1.SuspendUserResponseH\x00R\vsuspendUser\x12F\n" +
+	"\rupdate_quotas\x18, \x01(\v2\x1f.kvraft.v1.UpdateQuotasResponseH\x00R\fupdateQuotas\x12@\n" +
 	"\vupdate_role\x182 \x01(\v2\x1d.kvraft.v1.UpdateRoleResponseH\x00R\n" +
 	"updateRole\x12@\n" +
 	"\vdelete_role\x183 \x01(\v2\x1d.kvraft.v1.DeleteRoleResponseH\x00R\n" +
@@ -2699,79 +2771,83 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*RedriveDeadLettersRequest)(nil),      // 33: kvraft.v1.RedriveDeadLettersRequest
 	(*DeleteDeadLettersRequest)(nil),       // 34: kvraft.v1.DeleteDeadLettersRequest
 	(*EraseUserRequest)(nil),               // 35: kvraft.v1.EraseUserRequest
-	(*UpdateRoleRequest)(nil),              // 36: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),              // 37: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),         // 38: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),         // 39: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),             // 40: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),             // 41: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),              // 42: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),             // 43: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),            // 44: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),            // 45: kvraft.v1.DeleteIssuerRequest
-	(*UpdateUserSettingsRequest)(nil),      // 46: kvraft.v1.UpdateUserSettingsRequest
-	(*EditMessageRequest)(nil),             // 47: kvraft.v1.EditMessageRequest
-	(*DeleteMessageRequest)(nil),           // 48: kvraft.v1.DeleteMessageRequest
-	(*MarkReadRequest)(nil),                // 49: kvraft.v1.MarkReadRequest
-	(*SetPushTokenRequest)(nil),            // 50: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),         // 51: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),        // 52: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),  // 53: kvraft.v1.AcknowledgePushEntriesRequest
-	(*ClearConversationRequest)(nil),       // 54: kvraft.v1.ClearConversationRequest
-	(*DeleteMediaRequest)(nil),             // 55: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),            // 56: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),            // 57: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),          // 58: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),             // 59: kvraft.v1.ForgetMediaCommand
-	(*RegisterDeviceResponse)(nil),         // 60: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),           // 61: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),            // 62: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),           // 63: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),         // 64: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),          // 65: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),            // 66: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),          // 67: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),    // 68: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),          // 69: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),              // 70: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),            // 71: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),            // 72: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),            // 73: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),            // 74: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),        // 75: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),     // 76: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),     // 77: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),            // 78: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),    // 79: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),             // 80: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),     // 81: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),      // 82: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),              // 83: kvraft.v1.EraseUserResponse
-	(*UpdateRoleResponse)(nil),             // 84: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),             // 85: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),        // 86: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),        // 87: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),            // 88: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),            // 89: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),             // 90: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),            // 91: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),           // 92: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),           // 93: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),     // 94: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),            // 95: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),          // 96: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),               // 97: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),           // 98: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),        // 99: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),       // 100: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil), // 101: kvraft.v1.AcknowledgePushEntriesResponse
-	(*ClearConversationResponse)(nil),      // 102: kvraft.v1.ClearConversationResponse
-	(*DeleteMediaResponse)(nil),            // 103: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),           // 104: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),           // 105: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),         // 106: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),            // 107: kvraft.v1.ForgetMediaResponse
-	(*Session)(nil),                        // 108: kvraft.v1.Session
+	(*SuspendUserRequest)(nil),             // 36: kvraft.v1.SuspendUserRequest
+	(*UpdateQuotasRequest)(nil),            // 37: kvraft.v1.UpdateQuotasRequest
+	(*UpdateRoleRequest)(nil),              // 38: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),              // 39: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),         // 40: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),         // 41: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),             // 42: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),             // 43: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),              // 44: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),             // 45: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),            // 46: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),            // 47: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),      // 48: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),             // 49: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),           // 50: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                // 51: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),            // 52: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),         // 53: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),        // 54: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),  // 55: kvraft.v1.AcknowledgePushEntriesRequest
+	(*ClearConversationRequest)(nil),       // 56: kvraft.v1.ClearConversationRequest
+	(*DeleteMediaRequest)(nil),             // 57: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),            // 58: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),            // 59: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),          // 60: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),             // 61: kvraft.v1.ForgetMediaCommand
+	(*RegisterDeviceResponse)(nil),         // 62: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),           // 63: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),            // 64: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),           // 65: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),         // 66: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),          // 67: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),            // 68: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),          // 69: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),    // 70: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),          // 71: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),              // 72: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),            // 73: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),            // 74: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),            // 75: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),            // 76: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),        // 77: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),     // 78: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),     // 79: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),            // 80: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),    // 81: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),             // 82: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),     // 83: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),      // 84: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),              // 85: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),            // 86: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),           // 87: kvraft.v1.UpdateQuotasResponse
+	(*UpdateRoleResponse)(nil),             // 88: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),             // 89: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),        // 90: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),        // 91: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),            // 92: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),            // 93: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),             // 94: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),            // 95: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),           // 96: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),           // 97: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),     // 98: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),            // 99: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),          // 100: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),               // 101: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),           // 102: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),        // 103: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),       // 104: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil), // 105: kvraft.v1.AcknowledgePushEntriesResponse
+	(*ClearConversationResponse)(nil),      // 106: kvraft.v1.ClearConversationResponse
+	(*DeleteMediaResponse)(nil),            // 107: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),           // 108: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),           // 109: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),         // 110: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),            // 111: kvraft.v1.ForgetMediaResponse
+	(*Session)(nil),                        // 112: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	12,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -2803,89 +2879,93 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	35,  // 26: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
 	4,   // 27: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
 	5,   // 28: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
-	36,  // 29: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
-	37,  // 30: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
-	38,  // 31: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
-	39,  // 32: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
-	40,  // 33: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
-	41,  // 34: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
-	42,  // 35: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
-	43,  // 36: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
-	44,  // 37: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
-	45,  // 38: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	46,  // 39: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
-	47,  // 40: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
-	48,  // 41: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
-	49,  // 42: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
-	50,  // 43: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
-	51,  // 44: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
-	52,  // 45: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
-	53,  // 46: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	54,  // 47: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
-	55,  // 48: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	56,  // 49: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	57,  // 50: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	58,  // 51: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	59,  // 52: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	60,  // 53: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	61,  // 54: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	62,  // 55: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	63,  // 56: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	64,  // 57: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	65,  // 58: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	66,  // 59: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	7,   // 60: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	8,   // 61: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	67,  // 62: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	68,  // 63: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	69,  // 64: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	70,  // 65: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	71,  // 66: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	72,  // 67: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	73,  // 68: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	74,  // 69: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	75,  // 70: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	76,  // 71: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	77,  // 72: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	78,  // 73: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	79,  // 74: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	80,  // 75: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	81,  // 76: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	82,  // 77: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	9,   // 78: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	83,  // 79: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	10,  // 80: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	11,  // 81: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	84,  // 82: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	85,  // 83: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	86,  // 84: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	87,  // 85: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	88,  // 86: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	89,  // 87: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	90,  // 88: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	91,  // 89: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	92,  // 90: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	93,  // 91: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	94,  // 92: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	95,  // 93: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	96,  // 94: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	97,  // 95: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	98,  // 96: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	99,  // 97: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	100, // 98: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	101, // 99: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	102, // 100: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	103, // 101: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	104, // 102: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	105, // 103: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	106, // 104: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	107, // 105: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	108, // 106: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	107, // [107:107] is the sub-list for method output_type
-	107, // [107:107] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	36,  // 29: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
+	37,  // 30: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
+	38,  // 31: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
+	39,  // 32: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
+	40,  // 33: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
+	41,  // 34: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
+	42,  // 35: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
+	43,  // 36: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
+	44,  // 37: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
+	45,  // 38: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
+	46,  // 39: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
+	47,  // 40: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
+	48,  // 41: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	49,  // 42: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	50,  // 43: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	51,  // 44: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	52,  // 45: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	53,  // 46: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	54,  // 47: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	55,  // 48: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	56,  // 49: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
+	57,  // 50: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	58,  // 51: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	59,  // 52: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	60,  // 53: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	61,  // 54: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	62,  // 55: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	63,  // 56: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	64,  // 57: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	65,  // 58: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	66,  // 59: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	67,  // 60: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	68,  // 61: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	7,   // 62: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	8,   // 63: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	69,  // 64: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	70,  // 65: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	71,  // 66: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	72,  // 67: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	73,  // 68: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	74,  // 69: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	75,  // 70: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	76,  // 71: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	77,  // 72: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	78,  // 73: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	79,  // 74: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	80,  // 75: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	81,  // 76: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	82,  // 77: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	83,  // 78: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	84,  // 79: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	9,   // 80: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	85,  // 81: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	10,  // 82: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	11,  // 83: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	86,  // 84: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	87,  // 85: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	88,  // 86: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	89,  // 87: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	90,  // 88: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	91,  // 89: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	92,  // 90: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	93,  // 91: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	94,  // 92: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	95,  // 93: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	96,  // 94: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	97,  // 95: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	98,  // 96: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	99,  // 97: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	100, // 98: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	101, // 99: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	102, // 100: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	103, // 101: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	104, // 102: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	105, // 103: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	106, // 104: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	107, // 105: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	108, // 106: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	109, // 107: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	110, // 108: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	111, // 109: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	112, // 110: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	111, // [111:111] is the sub-list for method output_type
+	111, // [111:111] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -2932,6 +3012,8 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_EraseUser)(nil),
 		(*UserDataCommand_RecordExport)(nil),
 		(*UserDataCommand_RecordOperation)(nil),
+		(*UserDataCommand_SuspendUser)(nil),
+		(*UserDataCommand_UpdateQuotas)(nil),
 		(*UserDataCommand_UpdateRole)(nil),
 		(*UserDataCommand_DeleteRole)(nil),
 		(*UserDataCommand_UpdatePrincipal)(nil),
@@ -2987,6 +3069,8 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_EraseUser)(nil),
 		(*UserDataResponse_RecordExport)(nil),
 		(*UserDataResponse_RecordOperation)(nil),
+		(*UserDataResponse_SuspendUser)(nil),
+		(*UserDataResponse_UpdateQuotas)(nil),
 		(*UserDataResponse_UpdateRole)(nil),
 		(*UserDataResponse_DeleteRole)(nil),
 		(*UserDataResponse_UpdatePrincipal)(nil),

@@ -48,6 +48,8 @@ def connect(
 ) -> user_data_pb2.ConnectDeviceResult | Failed:
     """Opens a session on a gateway lease. Creates the device and the lease if necessary."""
     user_id, device_id = request.user_id, request.device_id
+    if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
+        return Failed(Reason.USER_SUSPENDED, name=user_id)
     if not has_device(space.state, user_id, device_id):
         if not request.may_register:
             return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)

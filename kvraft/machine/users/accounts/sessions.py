@@ -92,6 +92,8 @@ def open_session(
     found = find_user(space.state, user_id)
     if found is None or find_device(found[0], device_id) is None:
         return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
+        return Failed(Reason.USER_SUSPENDED, name=user_id)
     is_of_gateway = gateway_leases.expiry_of(space.state, lease_id) is not None
     if is_of_gateway or leases.get_own(space.foreign, lease_id, space.space.caller) is None:
         return Failed(Reason.LEASE_EXPIRED)

@@ -119,14 +119,14 @@ def enable(space: UserSpace, _: auth_pb2.EnableAuthRequest) -> auth_pb2.EnableAu
     if not _has_administrator(space, space.state):
         return Failed(Reason.NO_ADMIN)
     _fence(space, NOBODY.name)
-    _record_change(space, _Action.ACTION_ENABLE_AUTH, enabled=True)
+    record_change(space, _Action.ACTION_ENABLE_AUTH, enabled=True)
     return auth_pb2.EnableAuthResponse()
 
 
 @command("disable_auth")
 def disable(space: UserSpace, _: auth_pb2.DisableAuthRequest) -> auth_pb2.DisableAuthResponse:
     """Disables auth."""
-    _record_change(space, _Action.ACTION_DISABLE_AUTH, enabled=False)
+    record_change(space, _Action.ACTION_DISABLE_AUTH, enabled=False)
     return auth_pb2.DisableAuthResponse()
 
 
@@ -142,7 +142,7 @@ def update_role(
     if not _put(space, keys.role_key(request.role.name), request.role, keys.ROLES, ROLES_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, ROLES_MAX)
     _invalidate(space, _principals_with(space, request.role.name))
-    _record_change(space, _Action.ACTION_UPDATE_ROLE, request.role.name)
+    record_change(space, _Action.ACTION_UPDATE_ROLE, request.role.name)
     return auth_pb2.UpdateRoleResponse()
 
 
@@ -156,7 +156,7 @@ def delete_role(
     if not _delete(space, keys.role_key(request.role)):
         return Failed(Reason.ROLE_NOT_FOUND, name=request.role)
     _invalidate(space, _principals_with(space, request.role))
-    _record_change(space, _Action.ACTION_DELETE_ROLE, request.role)
+    record_change(space, _Action.ACTION_DELETE_ROLE, request.role)
     return auth_pb2.DeleteRoleResponse()
 
 
@@ -174,7 +174,7 @@ def update_principal(
     if not _put(space, keys.principal_key(principal.name), principal, keys.PRINCIPALS, PRINCIPALS_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, PRINCIPALS_MAX)
     _invalidate(space, [principal.name])
-    _record_change(space, _Action.ACTION_UPDATE_PRINCIPAL, principal.name)
+    record_change(space, _Action.ACTION_UPDATE_PRINCIPAL, principal.name)
     return auth_pb2.UpdatePrincipalResponse()
 
 
@@ -191,7 +191,7 @@ def delete_principal(
         if auth_pb2.Token.FromString(token).principal == request.principal:
             space.delete(token_key, token)
     _invalidate(space, [request.principal])
-    _record_change(space, _Action.ACTION_DELETE_PRINCIPAL, request.principal)
+    record_change(space, _Action.ACTION_DELETE_PRINCIPAL, request.principal)
     return auth_pb2.DeletePrincipalResponse()
 
 
@@ -217,7 +217,7 @@ def create_token(
         )
         token.create_time.FromMilliseconds(space.clock_ms)
         space.put(keys.token_key(request.sha256), token.SerializeToString(deterministic=True), None)
-        _record_change(space, _Action.ACTION_CREATE_TOKEN, token_id)
+        record_change(space, _Action.ACTION_CREATE_TOKEN, token_id)
     return auth_pb2.CreateTokenResponse(token_id=token_id)
 
 
@@ -234,7 +234,7 @@ def delete_token(
                 return Failed(Reason.NO_ADMIN)
             space.delete(row_key, row)
             _fence(space, token.principal)
-            _record_change(space, _Action.ACTION_DELETE_TOKEN, request.token_id)
+            record_change(space, _Action.ACTION_DELETE_TOKEN, request.token_id)
             return auth_pb2.DeleteTokenResponse()
     return Failed(Reason.TOKEN_NOT_FOUND, name=request.token_id)
 
@@ -253,7 +253,7 @@ def update_issuer(
         issuer.MergeFrom(request.issuer)
     if not _put(space, row_key, issuer, keys.ISSUERS, ISSUERS_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, ISSUERS_MAX)
-    _record_change(space, _Action.ACTION_UPDATE_ISSUER, request.issuer.name)
+    record_change(space, _Action.ACTION_UPDATE_ISSUER, request.issuer.name)
     return auth_pb2.UpdateIssuerResponse()
 
 
@@ -265,7 +265,7 @@ def delete_issuer(
     if not _delete(space, keys.issuer_key(request.issuer)):
         return Failed(Reason.ISSUER_NOT_FOUND, name=request.issuer)
     _fence(space, END_USER)
-    _record_change(space, _Action.ACTION_DELETE_ISSUER, request.issuer)
+    record_change(space, _Action.ACTION_DELETE_ISSUER, request.issuer)
     return auth_pb2.DeleteIssuerResponse()
 
 
@@ -307,14 +307,14 @@ def _delete(space: UserSpace, row_key: bytes) -> bool:
     return True
 
 
-def _record_change(
+def record_change(
     space: UserSpace,
     action: admin_pb2.AuditEntry.Action,
     subject: str = "",
     *,
     enabled: bool | None = None,
 ) -> None:
-    """Invalidates cached permissions and writes the audit entry."""
+    """Invalidates cached permissions and the other cells' copies, and writes the audit entry."""
     previous = space.get(keys.AUTH)
     if enabled is None:
         enabled = previous is not None and row_pb2.AuthRow.FromString(previous).enabled

@@ -1,8 +1,8 @@
-"""Revocation records: the issue time up to which a user's JWTs are refused.
+"""Revocation records: the issue time up to which a user's JWTs are refused, and the user's suspension.
 
 A record is stored apart from the user's rows, so it survives device removal and erasure. It holds digests
-instead of IDs and is deleted once every token that it covers has expired. Below the feature level
-`DURABLE_REVOCATION`, revocation times exist only in the user's row.
+instead of IDs and is deleted once every token that it covers has expired and no suspension is left. Below the
+feature level `DURABLE_REVOCATION`, revocation times exist only in the user's row.
 """
 
 from __future__ import annotations
@@ -51,6 +51,21 @@ def revision_of(state: StateReader, user_id: str) -> int:
     """Returns the revision of a user's record, or 0. Most users have none, which saves decoding it."""
     row = state.get(keys.REVOCATION + digest(user_id))
     return 0 if row is None else row_pb2.RevocationRow.FromString(row).revision
+
+
+def suspension_end_ms(state: StateReader, user_id: str, clock_ms: int) -> int:
+    """Returns when a user's suspension ends, or 0 if they are not suspended."""
+    row = state.get(keys.REVOCATION + digest(user_id))
+    end_ms = 0 if row is None else row_pb2.RevocationRow.FromString(row).suspension_end_ms
+    return end_ms if end_ms > clock_ms else 0
+
+
+def suspend(space: UserSpace, user_id: str, end_ms: int) -> None:
+    """Sets the end of a user's suspension; 0 ends it now."""
+    old = find(space.state, user_id)
+    given = row_pb2.RevocationRow(revision=space.revision, suspension_end_ms=end_ms, keep_until_ms=end_ms)
+    given.suspension_change_ms = max(space.clock_ms, old.suspension_change_ms + 1)
+    _store(space, digest(user_id), _merged(space, old, given))
 
 
 def cutoff(state: StateReader, user_id: str, device_id: str) -> tuple[int, int]:
@@ -117,14 +132,10 @@ def merge(space: UserSpace, user: bytes, given: row_pb2.RevocationRow) -> None:
     """Merges another cell's record of the user with this digest."""
     old = row_pb2.RevocationRow.FromString(space.get(keys.REVOCATION + user) or b"")
     new = _merged(space, old, given)
-    is_current = (
-        max(new.user_time_ms, *(each.time_ms for each in new.devices), 0) > space.clock_ms - RETENTION_MS
-    )
-    if is_current and (new.revision, new.user_time_ms, new.devices) != (
-        old.revision,
-        old.user_time_ms,
-        old.devices,
-    ):
+    last_ms = max(new.user_time_ms, new.keep_until_ms, *(each.time_ms for each in new.devices))
+    is_current = max(last_ms, new.suspension_change_ms) > space.clock_ms - RETENTION_MS
+    old.write_time_ms = new.write_time_ms
+    if is_current and new != old:
         space.advance_to(new.revision)
         _store(space, user, new)
 
@@ -141,6 +152,9 @@ def _merged(
         user_ms = devices[-DEVICES_MAX - 1][0]
     revision = max(old.revision, given.revision)
     new = row_pb2.RevocationRow(revision=revision, write_time_ms=space.clock_ms, user_time_ms=user_ms)
+    latest = given if given.suspension_change_ms > old.suspension_change_ms else old
+    new.suspension_end_ms, new.suspension_change_ms = latest.suspension_end_ms, latest.suspension_change_ms
+    new.keep_until_ms = max(old.keep_until_ms, given.keep_until_ms)
     for time_ms, name in devices[-DEVICES_MAX:]:
         new.devices.add(digest=name, time_ms=time_ms)
     space.looked_at += len(devices)
@@ -169,12 +183,17 @@ def has_expired(state: StateReader, clock_ms: int) -> bool:
 
 
 def sweep(space: UserSpace) -> None:
-    """Deletes a bounded number of records whose tokens have all expired."""
+    """Deletes a bounded number of records whose tokens have all expired. A suspension renews its record."""
     for index_key, row in list(islice(_expired(space.state, space.clock_ms), SWEEP_RECORDS_MAX)):
+        user = index_key[-_DIGEST_BYTES:]
+        stored = space.get(keys.REVOCATION + user)
+        if (kept := row_pb2.RevocationRow.FromString(stored or b"")).keep_until_ms > space.clock_ms:
+            kept.write_time_ms = space.clock_ms
+            _store(space, user, kept)
+            continue
         space.delete(index_key, row)
-        row_key = keys.REVOCATION + index_key[-_DIGEST_BYTES:]
-        if (stored := space.get(row_key)) is not None:
-            space.delete(row_key, stored)
+        if stored is not None:
+            space.delete(keys.REVOCATION + user, stored)
 
 
 def _expired(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:

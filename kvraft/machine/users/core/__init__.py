@@ -6,6 +6,7 @@ registry                 command declarations
 effects, outbox          cross-owner effects, and where those for other cells wait
 incarnations, previews   the owners of a reused ID; effects that their users already see
 placement                which rows this cell serves
+quotas                   the cluster's limits on queue shares and history
 timers                   an index of rows by deadline
 invariants               the findings of invariant checks
 """

@@ -13,7 +13,9 @@ from kvraft.v1 import group_pb2
 
 FIELDS = ("title", "data")
 """The fields that an update without a mask sets."""
-OPTIONS = ("membership_events", "history_retention")
+CONTROLS = ("admins_only", "disappear_after")
+"""The options of feature level 3."""
+OPTIONS = ("membership_events", "history_retention", *CONTROLS)
 """The fields that an update sets only if its mask names them."""
 
 MEMBER, ADMIN, OWNER = (

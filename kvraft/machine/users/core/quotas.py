@@ -4,9 +4,21 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from kvraft.machine import features
+from kvraft.machine.keys import MIGRATED
 from kvraft.machine.users.core import keys
-from kvraft.storage.interfaces import StateReader
+from kvraft.storage.interfaces import StateReader, StateTransaction
 from kvraft.v1.admin_pb2 import Quotas
+
+DEFAULTS = Quotas(queue_share_percent=25, user_history_bytes=64 << 20, group_history_bytes=64 << 20)
+"""Those of a new cluster. Nodes write them independently, so other values need a feature level."""
+
+
+def initialize(state: StateTransaction, level: int) -> None:
+    """Gives the defaults to a cluster that gets its first feature level, unless its data is older."""
+    is_older = state.get(keys.RESTORE_TIME) is not None or state.get(MIGRATED) is not None
+    if level >= features.FAIR_SHARES and not is_older and state.get(keys.QUOTAS) is None:
+        state.put(keys.QUOTAS, DEFAULTS.SerializeToString(deterministic=True), None)
 
 
 def of(state: StateReader) -> Quotas:

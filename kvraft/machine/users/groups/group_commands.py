@@ -11,6 +11,7 @@ from typing import Any
 
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
 from kvraft.machine.users.core import group_rows
@@ -64,18 +65,31 @@ def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> Steps:
     return group_pb2.CreateGroupResponse(group=group)
 
 
-@command("update_group")
-def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> group_pb2.UpdateGroupResponse | Failed:
+@command("update_group", awaits=_actor)
+def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
     """Changes a group's title, data or options."""
     group = _permitted(space, request.group.group_id, request.actor_id, ADMIN)
     if isinstance(group, Failed):
         return group
     if request.etag and request.etag != group.etag:
         return Failed(Reason.ETAG_MISMATCH)
+    before = group_pb2.Group()
+    before.CopyFrom(group)
     settings.copy_fields(request.group, group, request.update_mask.paths or group_rows.FIELDS)
+    changed = [
+        name
+        for name in (*group_rows.FIELDS, *group_rows.OPTIONS)
+        if getattr(group, name) != getattr(before, name)
+    ]
+    is_announced = bool(changed) and space.level >= features.CONVERSATION_CONTROLS
+    if is_announced:
+        yield memberships.work_ahead(group)
     if "history_retention" in request.update_mask.paths:
         retention.recheck(space, history_rows.group_log(group.group_id))
     memberships.put_group(space, group)
+    if is_announced:
+        change = memberships.Update(fields=changed, title=group.title if "title" in changed else "")
+        yield from announce(space, group, request.actor_id, change)
     return group_pb2.UpdateGroupResponse(group=group)
 
 

@@ -20,6 +20,7 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, message_pb2
 
 Change = message_pb2.MessageEvent.Membership
+Update = message_pb2.MessageEvent.GroupUpdate
 
 
 def put_group(space: UserSpace, group: group_pb2.Group) -> None:
@@ -158,7 +159,11 @@ def work_ahead(group: group_pb2.Group, joining: int = 0) -> int:
 
 
 def announce(
-    space: UserSpace, group: group_pb2.Group, actor_id: str, change: Change, departed: Sequence[str] = ()
+    space: UserSpace,
+    group: group_pb2.Group,
+    actor_id: str,
+    change: Change | Update,
+    departed: Sequence[str] = (),
 ) -> Iterator[int]:
     """Reports a change to the members and to those who `departed` with it, if the group enables events.
 
@@ -166,7 +171,10 @@ def announce(
     if not group.membership_events:
         return
     event = fanout.new_event(space, actor_id, "", "", group.group_id)
-    event.event.membership.CopyFrom(change)
+    if isinstance(change, Change):
+        event.event.membership.CopyFrom(change)
+    else:
+        event.event.group_update.CopyFrom(change)
     effect = Effect(space, "enqueue", fanout.Order(), outgoing(event))
     if members := group_rows.member_ids(space.state, group.group_id):  # otherwise its history is deleted
         history.add_to_group(space, effect)

@@ -1,6 +1,6 @@
 """Sending messages, and what follows from it.
 
-sends, recipients                a send and whom it reaches
+sends, permissions, recipients   a send, who may make it and whom it reaches
 deduplication, device_payloads   records of accepted messages; a payload for each device
 edits                            editing and deleting for everyone
 acknowledgements, read_markers   delivery and reading, and their receipts

@@ -27,7 +27,7 @@ from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history
 from kvraft.machine.users.media import media_shares
-from kvraft.machine.users.messages import device_payloads
+from kvraft.machine.users.messages import device_payloads, permissions
 from kvraft.machine.users.messages.deduplication import SendRecord
 from kvraft.machine.users.messages.recipients import estimate, recipients
 from kvraft.machine.users.queues import collapse_keys, queues
@@ -135,6 +135,8 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
     payloads: dict[Device, bytes] | None,
 ) -> SendResult | Failed:
     user_id, sender_id = message.user_id, message.sender_id
+    if (refused := permissions.refusal(space.state, message, space.clock_ms)) is not None:
+        return refused
     to = recipients(space.state, message)
     if payloads:
         if isinstance(to, Failed):
@@ -279,6 +281,8 @@ def _send_to_group(
     space: UserSpace, message: Outgoing, record: SendRecord, times: _Times, collapse_key: str
 ) -> Steps:
     """Queues a message for a group in steps: a large one has thousands of queues."""
+    if (refused := permissions.refusal(space.state, message, space.clock_ms)) is not None:
+        return refused
     route = Route(space, message.group_id, group_rows.member_ids(space.state, message.group_id))
     to = recipients(space.state, message, route.local)
     if isinstance(to, Failed):

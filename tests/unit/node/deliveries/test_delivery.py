@@ -426,31 +426,15 @@ def test_so_many_nacks_make_a_dead_letter_and_the_next_one_comes(world: World) -
     assert world.queue().dead == 1
 
 
-def test_a_broken_stream_counts_against_the_oldest_message_it_had(world: World) -> None:
-    world.send(3)
-    bob = world.receiver()
-    bob.take()
-    bob.acknowledge(1)
-    bob.stream.close()
-    commands = world.commit()
-    assert [command.user_data.WhichOneof("command") for command in commands] == [
-        "acknowledge_messages",
-        "fail_delivery",
-    ]
-    assert (world.queue().ack_floor, world.queue().suspect_seq, world.queue().attempts) == (1, 2, 1)
-    found = [(each.seq, each.attempt, each.redelivered) for each in world.receiver().deliveries()]
-    assert found == [(2, 2, True), (3, 1, True)]
-
-
-def test_a_message_that_never_left_the_node_is_not_suspect(world: World) -> None:
-    world.send(1)
-    bob = world.receiver()
-    world.send(1)
-    assert len(bob.take(2)) == 2  # that it is attached, and the first message
-    bob.acknowledge(1)
-    bob.stream.close()
-    (command,) = world.commit()
-    assert command.user_data.HasField("acknowledge_messages")
+def test_a_lost_connection_is_not_a_failed_delivery(world: World) -> None:
+    world.send(2)
+    for connection in range(25):
+        bob = world.receiver()
+        found = [(each.seq, each.attempt, each.redelivered) for each in bob.deliveries()]
+        assert found == [(1, 1, connection > 0), (2, 1, connection > 0)]
+        bob.stream.close()
+        assert world.commit() == []
+    assert (world.queue().live, world.queue().dead) == (2, 0)
 
 
 def test_an_orderly_detach_counts_nothing_and_waits_for_confirmation(world: World) -> None:
@@ -508,7 +492,7 @@ def test_a_second_attachment_ends_the_first(world: World) -> None:
     assert [(each.seq, each.redelivered) for each in second.deliveries()] == [(1, True), (2, True)]
     first.acknowledge(2)  # too late: nothing happens
     world.commit()
-    assert (world.queue().live, world.queue().attempts) == (2, 1)
+    assert (world.queue().live, world.queue().attempts) == (2, 0)
 
 
 def test_a_take_over_ends_the_attachment_before_anybody_attaches(world: World) -> None:
@@ -547,7 +531,7 @@ def test_the_end_of_a_lease_ends_its_sessions(world: World) -> None:
     world.store.revoke(world.lease_id)
     world.hub.publish(world.machine.touched)
     assert bob.ends() == ["SESSION_EXPIRED"]
-    assert len(world.commit()) == 1
+    assert world.commit() == []
 
 
 # --- slow readers ----------------------------------------------------------------------------------
@@ -572,8 +556,7 @@ def test_a_reader_that_takes_nothing_for_a_minute_is_closed(world: World) -> Non
     world.after(1)
     assert not bob.stream.attachments
     assert bob.stream.has_ended
-    (command,) = world.commit()
-    assert command.user_data.fail_delivery.seq == 1
+    assert world.commit() == []
     assert bob.ends() == ["SLOW_CONSUMER"]
 
 

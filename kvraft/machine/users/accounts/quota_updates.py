@@ -1,0 +1,24 @@
+"""The command that changes the cluster's quotas."""
+
+from __future__ import annotations
+
+from kvraft.machine.users.accounts import settings
+from kvraft.machine.users.auth import rbac
+from kvraft.machine.users.core import keys, quotas
+from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.v1 import admin_pb2
+
+FIELDS = ("queue_share_percent", "user_history_bytes", "group_history_bytes")
+
+
+@command("update_quotas")
+def update(space: UserSpace, request: admin_pb2.UpdateQuotasRequest) -> admin_pb2.UpdateQuotasResponse:
+    """Changes the fields in the mask, or those that are set."""
+    response = admin_pb2.UpdateQuotasResponse(quotas=quotas.of(space.state))
+    paths = request.update_mask.paths or [field.name for field, _ in request.quotas.ListFields()]
+    settings.copy_fields(request.quotas, response.quotas, paths)
+    space.put(keys.QUOTAS, response.quotas.SerializeToString(deterministic=True), space.get(keys.QUOTAS))
+    subject = " ".join(f"{name}={getattr(response.quotas, name)}" for name in FIELDS)
+    rbac.record_change(space, admin_pb2.AuditEntry.ACTION_UPDATE_QUOTAS, subject)
+    return response

@@ -1,0 +1,23 @@
+"""Whether a user may write in a conversation now."""
+
+from __future__ import annotations
+
+from kvraft.api.reasons import Reason
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.results import Failed
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import group_rows
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2
+
+
+def refusal(state: StateReader, message: Outgoing | message_pb2.Message, clock_ms: int) -> Failed | None:
+    """Returns why the sender may not send or edit a message. Membership is left to `recipients`."""
+    sender_id, group_id = message.sender_id, message.group_id
+    if revocations.suspension_end_ms(state, sender_id, clock_ms):
+        return Failed(Reason.USER_SUSPENDED, name=sender_id)
+    if group_id and (group := group_rows.find(state, group_id)) is not None and group.admins_only:
+        member = group_rows.member(state, group_id, sender_id)
+        if member is not None and member.role < group_rows.ADMIN:
+            return Failed(Reason.NOT_ADMIN, name=sender_id)
+    return None
