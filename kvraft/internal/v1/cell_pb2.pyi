@@ -204,16 +204,22 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "erasure", "log_floor_request", "log_floor", "media_probe", "media_release")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "erasure", "log_floor_request", "log_floor", "media_removal", "media_probe", "media_release", "media_revocation")
     class MediaCopies(_message.Message):
-        __slots__ = ("message", "revision", "user_ids")
+        __slots__ = ("message", "revision", "user_ids", "group_id", "accept_ms", "logs")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
         REVISION_FIELD_NUMBER: _ClassVar[int]
         USER_IDS_FIELD_NUMBER: _ClassVar[int]
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        ACCEPT_MS_FIELD_NUMBER: _ClassVar[int]
+        LOGS_FIELD_NUMBER: _ClassVar[int]
         message: bytes
         revision: int
         user_ids: _containers.RepeatedScalarFieldContainer[str]
-        def __init__(self, message: _Optional[bytes] = ..., revision: _Optional[int] = ..., user_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+        group_id: str
+        accept_ms: int
+        logs: int
+        def __init__(self, message: _Optional[bytes] = ..., revision: _Optional[int] = ..., user_ids: _Optional[_Iterable[str]] = ..., group_id: _Optional[str] = ..., accept_ms: _Optional[int] = ..., logs: _Optional[int] = ...) -> None: ...
     class MediaShare(_message.Message):
         __slots__ = ("file", "object_name", "message", "row")
         FILE_FIELD_NUMBER: _ClassVar[int]
@@ -301,8 +307,10 @@ class Effect(_message.Message):
     ERASURE_FIELD_NUMBER: _ClassVar[int]
     LOG_FLOOR_REQUEST_FIELD_NUMBER: _ClassVar[int]
     LOG_FLOOR_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_REMOVAL_FIELD_NUMBER: _ClassVar[int]
     MEDIA_PROBE_FIELD_NUMBER: _ClassVar[int]
     MEDIA_RELEASE_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_REVOCATION_FIELD_NUMBER: _ClassVar[int]
     owner_ids: _containers.RepeatedScalarFieldContainer[str]
     revision: int
     clock_ms: int
@@ -325,6 +333,8 @@ class Effect(_message.Message):
     erasure: bool
     log_floor_request: str
     log_floor: Effect.LogFloor
+    media_removal: Effect.MediaCopies
     media_probe: Effect.MediaCopies
     media_release: Effect.MediaCopies
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ...) -> None: ...
+    media_revocation: Effect.MediaCopies
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ...) -> None: ...

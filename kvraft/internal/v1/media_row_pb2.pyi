@@ -45,7 +45,7 @@ class MediaShareRow(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., readers: _Optional[_Iterable[bytes]] = ..., group_id: _Optional[str] = ..., excluded: _Optional[_Iterable[bytes]] = ..., is_unchecked: _Optional[bool] = ...) -> None: ...
 
 class MediaLinkRow(_message.Message):
-    __slots__ = ("file", "share", "due_ms", "expire_ms", "has_history", "holders", "keep_until_ms", "queued_until_ms", "probed_id", "is_changed", "is_withdrawn", "sender")
+    __slots__ = ("file", "share", "due_ms", "expire_ms", "has_history", "holders", "keep_until_ms", "queued_until_ms", "probed_id", "is_changed", "is_withdrawn")
     FILE_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     DUE_MS_FIELD_NUMBER: _ClassVar[int]
@@ -57,7 +57,6 @@ class MediaLinkRow(_message.Message):
     PROBED_ID_FIELD_NUMBER: _ClassVar[int]
     IS_CHANGED_FIELD_NUMBER: _ClassVar[int]
     IS_WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
-    SENDER_FIELD_NUMBER: _ClassVar[int]
     file: bytes
     share: MediaShareRow
     due_ms: int
@@ -69,20 +68,31 @@ class MediaLinkRow(_message.Message):
     probed_id: str
     is_changed: bool
     is_withdrawn: bool
-    sender: bytes
-    def __init__(self, file: _Optional[bytes] = ..., share: _Optional[_Union[MediaShareRow, _Mapping]] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., has_history: _Optional[bool] = ..., holders: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., queued_until_ms: _Optional[int] = ..., probed_id: _Optional[str] = ..., is_changed: _Optional[bool] = ..., is_withdrawn: _Optional[bool] = ..., sender: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, file: _Optional[bytes] = ..., share: _Optional[_Union[MediaShareRow, _Mapping]] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., has_history: _Optional[bool] = ..., holders: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., queued_until_ms: _Optional[int] = ..., probed_id: _Optional[str] = ..., is_changed: _Optional[bool] = ..., is_withdrawn: _Optional[bool] = ...) -> None: ...
+
+class MediaSweepRow(_message.Message):
+    __slots__ = ("group_id", "due_ms", "after")
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    group_id: str
+    due_ms: int
+    after: bytes
+    def __init__(self, group_id: _Optional[str] = ..., due_ms: _Optional[int] = ..., after: _Optional[bytes] = ...) -> None: ...
 
 class MediaHoldRow(_message.Message):
-    __slots__ = ("revision", "due_ms", "interval_ms", "is_delivered")
+    __slots__ = ("revision", "due_ms", "interval_ms", "is_delivered", "accept_ms")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     DUE_MS_FIELD_NUMBER: _ClassVar[int]
     INTERVAL_MS_FIELD_NUMBER: _ClassVar[int]
     IS_DELIVERED_FIELD_NUMBER: _ClassVar[int]
+    ACCEPT_MS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     due_ms: int
     interval_ms: int
     is_delivered: bool
-    def __init__(self, revision: _Optional[int] = ..., due_ms: _Optional[int] = ..., interval_ms: _Optional[int] = ..., is_delivered: _Optional[bool] = ...) -> None: ...
+    accept_ms: int
+    def __init__(self, revision: _Optional[int] = ..., due_ms: _Optional[int] = ..., interval_ms: _Optional[int] = ..., is_delivered: _Optional[bool] = ..., accept_ms: _Optional[int] = ...) -> None: ...
 
 class MediaUsageRow(_message.Message):
     __slots__ = ("files", "size_bytes")
