@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import timers
-from kvraft.machine.users.history import history, history_rows, retention
+from kvraft.machine.users.history import history, history_rows, retention, revisions
 from kvraft.machine.users.history.conversations import Conversation
-from kvraft.machine.users.messages import edits, sends
+from kvraft.machine.users.messages import sends
 from kvraft.machine.users.push import push_leases, push_tokens
 from kvraft.machine.users.queues import push_feed
 
@@ -69,7 +69,7 @@ CHAT_MUTANTS = (
         _replaced(sends, "_keep", lambda keep, *each: keep(*each[:2], False)),
     ),
     ("members see what was sent in their absence", _replaced(history, "show", _without_gaps)),
-    ("edits skip the history", _omitted(edits, "_change_entry")),
+    ("edits skip the history", _omitted(revisions, "change_entry")),
     ("a shorter retention keeps old entries", _omitted(retention, "recheck")),
     (
         "deleted messages and events count as unread",

@@ -22,8 +22,7 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history, history_rows
-from kvraft.machine.users.history.history_rows import Place
+from kvraft.machine.users.history import history, history_rows, revisions
 from kvraft.machine.users.media import media_shares
 from kvraft.machine.users.messages import deduplication, device_payloads
 from kvraft.machine.users.messages.recipients import estimate, recipients
@@ -34,7 +33,6 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 Request = message_pb2.EditMessageRequest | message_pb2.DeleteMessageRequest
-_KEPT_WHEN_DELETED = ("message_id", "sender_id", "user_id", "group_id")
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +105,7 @@ def _change(
         # Also for an edit: that of a blocked sender must get a revision like any other.
         target.record.rewrite(space, is_deleted=event.event.HasField("deleted"))
     if event.group_id:
-        _change_entry(space, history_rows.group_log(event.group_id), event)
+        revisions.change_entry(space, history_rows.group_log(event.group_id), event)
     rows = [{"key": "\0".join(device).encode(), "value": payload} for device, payload in payloads.items()]
     change = cell_pb2.Effect.Change(payloads=rows)
     effect = Effect(space, "change", change, outgoing(event))
@@ -128,7 +126,7 @@ def _locate(space: UserSpace, request: Request, event: message_pb2.Message) -> _
         record = None  # the ID was used again
     revision = request.revision if record is None else record.revision
     own_log = history_rows.group_log(group_id) if group_id else history_rows.direct(sender_id, user_id)
-    entry = _sent_entry(space.foreign, own_log, revision, sender_id, request.message_id)
+    entry = revisions.sent_entry(space.foreign, own_log, revision, sender_id, request.message_id)
     if record is None and entry is None:
         return Failed(Reason.MESSAGE_NOT_FOUND)
     is_deleted = bool(record and record.is_deleted) or bool(entry and entry.kind == history_rows.DELETED)
@@ -144,24 +142,13 @@ def _locate(space: UserSpace, request: Request, event: message_pb2.Message) -> _
     return Failed(Reason.OUTBOX_FULL) if route.is_full() else _Target(revision, is_deleted, record, route)
 
 
-def _sent_entry(
-    state: StateReader, log: Place, revision: int, sender_id: str, message_id: str
-) -> history_rows.Entry | None:
-    """Returns the entry of a log at a revision, if it is this message."""
-    entry = conversations.find_entry(state, log, revision)
-    if entry is None or entry.kind == history_rows.EVENT:
-        return None
-    message = message_pb2.Message.FromString(entry.message)
-    return entry if (message.sender_id, message.message_id) == (sender_id, message_id) else None
-
-
 @effects.handler("change", for_users=True)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """Changes the copies of these users and queues the event, which describes the change completely."""
     event = message_pb2.Message.FromString(effect.message.encoded)
     named = ((row.key.decode().partition("\0"), row.value) for row in effect.body.payloads)
     payloads = {(user_id, device_id): payload for (user_id, _, device_id), payload in named}
-    sender_id, target = event.sender_id, _target_of(event)
+    sender_id, target = event.sender_id, revisions.target_of(event)
     if event.group_id and event.event.HasField("deleted"):
         for user_id in user_ids:
             history.note_deletion_in_view(space, user_id, event.group_id, target.revision)
@@ -169,7 +156,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     user_ids = [each for each in user_ids if not blocks.rejects(space.state, each, event)]
     for user_id in () if event.group_id else user_ids:
         peer_id = event.user_id if user_id == sender_id else sender_id
-        _change_entry(space, history_rows.direct(user_id, peer_id), event)
+        revisions.change_entry(space, history_rows.direct(user_id, peer_id), event)
     # The sending device has a copy only of a message to its own user.
     devices = [device for user_id in user_ids for device in devices_of(space.state, user_id)]
     search, copies = Search(space, target.revision, sender_id, target.message_id), []
@@ -186,10 +173,6 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         space.looked_at += len(batch)
         accepting, full = yield from fanout.open_queues(space, batch, fanout.size_of(own))
         yield from fanout.enqueue(space, Effect(space, "enqueue", fanout.Order(), own), accepting, full)
-
-
-def _target_of(event: message_pb2.Message) -> message_pb2.MessageEvent.Target:
-    return event.event.edited if event.event.HasField("edited") else event.event.deleted
 
 
 def _edit_copies(
@@ -215,29 +198,3 @@ def _remove_copies(space: UserSpace, copies: list[Copy]) -> Iterator[int]:
         copy.remove(space)
         copy.queue.close()
         yield 0
-
-
-def _change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> None:
-    """Changes the message in a log, if it is there. A deleted one leaves a placeholder."""
-    target = _target_of(event)
-    entry = _sent_entry(space.state, log, target.revision, event.sender_id, target.message_id)
-    if entry is None or entry.kind == history_rows.DELETED:
-        return
-    message, kind = message_pb2.Message.FromString(entry.message), entry.kind
-    if event.event.HasField("edited"):
-        message.payload = event.payload
-        message.edit_time.CopyFrom(event.edit_time)
-    else:
-        kind = history_rows.DELETED
-        history.note_deletion(space, log, entry)
-        for field, _ in message.ListFields():
-            if field.name not in _KEPT_WHEN_DELETED:
-                message.ClearField(field.name)
-        if entry.is_numbered:
-            space.put(log.key(history_rows.SILENT, entry.number), keys.NO_ROW, None)
-    row_key, encoded = (
-        log.key(history_rows.ENTRY, entry.revision),
-        message.SerializeToString(deterministic=True),
-    )
-    row = history_rows.encode_entry(entry.number, entry.accept_ms, kind, encoded, entry.is_numbered)
-    space.put(row_key, row, space.get(row_key))
