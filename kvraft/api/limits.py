@@ -76,6 +76,10 @@ CONTACTS_MAX = 10_000
 """Maximum contacts per user."""
 BLOCKED_MAX = 10_000
 """Maximum users that one user can block."""
+CONVERSATION_SETTINGS_MAX = 10_000
+"""Maximum conversations for which one user has changed settings."""
+STRANGER_SETTINGS_MAX = 1_000
+"""Maximum conversations of one user in which only a stranger has turned on disappearing messages."""
 MEMBERS_MAX = 1_000
 """Maximum members per group."""
 GROUPS_MAX = 1_000

@@ -307,6 +307,12 @@ class Reason(ReasonRow):
         "unblock some first",
         number=33,
     )
+    TOO_MANY_SETTINGS = _row(
+        "RESOURCE_EXHAUSTED",
+        f"the user would have settings for more than {limits.CONVERSATION_SETTINGS_MAX:,} conversations",
+        "unmute some first",
+        number=70,
+    )
     RESYNC_REQUIRED = _row(
         "OUT_OF_RANGE",
         "deletions since that revision are no longer retained",

@@ -32,12 +32,13 @@ from kvraft.rpc.unary_batches import UnaryBatches
 from kvraft.rpc.users.admin_service import AdminServicer
 from kvraft.rpc.users.contact_service import ContactServicer
 from kvraft.rpc.users.group_service import GroupServicer
-from kvraft.rpc.users.history_service import HistoryServicer, SettingsServicer
+from kvraft.rpc.users.history_service import HistoryServicer
 from kvraft.rpc.users.media_service import MediaServicer
 from kvraft.rpc.users.message_service import MessageServicer
 from kvraft.rpc.users.prekey_service import PrekeyServicer
 from kvraft.rpc.users.push_service import PushServicer
 from kvraft.rpc.users.session_service import SessionServicer
+from kvraft.rpc.users.settings_service import SettingsServicer
 from kvraft.rpc.writes import Writes
 from kvraft.transport.interfaces import BatchingServer
 from kvraft.wire.servers import Server

@@ -14,6 +14,8 @@ from kvraft.v1.message_pb2 import MediaRef as MediaRef
 from kvraft.v1.message_pb2 import Message as Message
 from kvraft.v1.message_pb2 import MessageEvent as MessageEvent
 from kvraft.v1.message_pb2 import ConversationSettings as ConversationSettings
+from kvraft.v1.message_pb2 import UpdateConversationSettingsRequest as UpdateConversationSettingsRequest
+from kvraft.v1.message_pb2 import UpdateConversationSettingsResponse as UpdateConversationSettingsResponse
 from kvraft.v1.message_pb2 import DevicePayload as DevicePayload
 from kvraft.v1.message_pb2 import Receipt as Receipt
 from kvraft.v1.message_pb2 import DeviceResult as DeviceResult
@@ -81,6 +83,7 @@ from kvraft.v1.message_pb2 import ContentType as ContentType
 from kvraft.v1.message_pb2 import MembershipChange as MembershipChange
 from kvraft.v1.message_pb2 import SendView as SendView
 from kvraft.v1.message_pb2 import SendOutcome as SendOutcome
+from kvraft.v1.message_pb2 import PushTokenKind as PushTokenKind
 from kvraft.v1.message_pb2 import PushOutcome as PushOutcome
 
 DESCRIPTOR: _descriptor.FileDescriptor
@@ -110,6 +113,9 @@ SEND_OUTCOME_BLOCKED: _message_pb2.SendOutcome
 SEND_OUTCOME_HANDED_OVER: _message_pb2.SendOutcome
 SEND_OUTCOME_NOT_ONLINE: _message_pb2.SendOutcome
 SEND_OUTCOME_NO_RECIPIENTS: _message_pb2.SendOutcome
+PUSH_TOKEN_KIND_UNSPECIFIED: _message_pb2.PushTokenKind
+PUSH_TOKEN_KIND_ALERT: _message_pb2.PushTokenKind
+PUSH_TOKEN_KIND_VOIP: _message_pb2.PushTokenKind
 PUSH_OUTCOME_UNSPECIFIED: _message_pb2.PushOutcome
 PUSH_OUTCOME_SENT: _message_pb2.PushOutcome
 PUSH_OUTCOME_RETRY: _message_pb2.PushOutcome

@@ -1,6 +1,7 @@
 import datetime
 
 from google.protobuf import duration_pb2 as _duration_pb2
+from google.protobuf import field_mask_pb2 as _field_mask_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
@@ -51,6 +52,12 @@ class SendOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SEND_OUTCOME_NOT_ONLINE: _ClassVar[SendOutcome]
     SEND_OUTCOME_NO_RECIPIENTS: _ClassVar[SendOutcome]
 
+class PushTokenKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PUSH_TOKEN_KIND_UNSPECIFIED: _ClassVar[PushTokenKind]
+    PUSH_TOKEN_KIND_ALERT: _ClassVar[PushTokenKind]
+    PUSH_TOKEN_KIND_VOIP: _ClassVar[PushTokenKind]
+
 class PushOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     PUSH_OUTCOME_UNSPECIFIED: _ClassVar[PushOutcome]
@@ -83,6 +90,9 @@ SEND_OUTCOME_BLOCKED: SendOutcome
 SEND_OUTCOME_HANDED_OVER: SendOutcome
 SEND_OUTCOME_NOT_ONLINE: SendOutcome
 SEND_OUTCOME_NO_RECIPIENTS: SendOutcome
+PUSH_TOKEN_KIND_UNSPECIFIED: PushTokenKind
+PUSH_TOKEN_KIND_ALERT: PushTokenKind
+PUSH_TOKEN_KIND_VOIP: PushTokenKind
 PUSH_OUTCOME_UNSPECIFIED: PushOutcome
 PUSH_OUTCOME_SENT: PushOutcome
 PUSH_OUTCOME_RETRY: PushOutcome
@@ -213,6 +223,32 @@ class ConversationSettings(_message.Message):
     mute_until: _timestamp_pb2.Timestamp
     disappear_after: _duration_pb2.Duration
     def __init__(self, mute_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class UpdateConversationSettingsRequest(_message.Message):
+    __slots__ = ("user_id", "peer_id", "group_id", "settings", "update_mask", "device_id", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    UPDATE_MASK_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    peer_id: str
+    group_id: str
+    settings: ConversationSettings
+    update_mask: _field_mask_pb2.FieldMask
+    device_id: str
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., settings: _Optional[_Union[ConversationSettings, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class UpdateConversationSettingsResponse(_message.Message):
+    __slots__ = ("header", "settings")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    settings: ConversationSettings
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., settings: _Optional[_Union[ConversationSettings, _Mapping]] = ...) -> None: ...
 
 class DevicePayload(_message.Message):
     __slots__ = ("user_id", "device_id", "payload")
@@ -849,16 +885,18 @@ class PushToken(_message.Message):
     def __init__(self, provider: _Optional[str] = ..., token: _Optional[str] = ...) -> None: ...
 
 class SetPushTokenRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "token", "request_id")
+    __slots__ = ("user_id", "device_id", "token", "request_id", "kind")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     token: PushToken
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    kind: PushTokenKind
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., kind: _Optional[_Union[PushTokenKind, str]] = ...) -> None: ...
 
 class SetPushTokenResponse(_message.Message):
     __slots__ = ("header",)
@@ -867,14 +905,16 @@ class SetPushTokenResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class DeletePushTokenRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "request_id")
+    __slots__ = ("user_id", "device_id", "request_id", "kind")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    kind: PushTokenKind
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., kind: _Optional[_Union[PushTokenKind, str]] = ...) -> None: ...
 
 class DeletePushTokenResponse(_message.Message):
     __slots__ = ("header", "deleted")
@@ -885,16 +925,20 @@ class DeletePushTokenResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class PushEntry(_message.Message):
-    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert")
+    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert", "unread_count", "voip_token")
     class Alert(_message.Message):
-        __slots__ = ("sender_id", "group_id", "content_type")
+        __slots__ = ("sender_id", "group_id", "content_type", "message_id", "revision")
         SENDER_ID_FIELD_NUMBER: _ClassVar[int]
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
+        MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
+        REVISION_FIELD_NUMBER: _ClassVar[int]
         sender_id: str
         group_id: str
         content_type: ContentType
-        def __init__(self, sender_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ...) -> None: ...
+        message_id: str
+        revision: int
+        def __init__(self, sender_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., message_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -903,6 +947,8 @@ class PushEntry(_message.Message):
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
     ALERT_FIELD_NUMBER: _ClassVar[int]
+    UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    VOIP_TOKEN_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     token: PushToken
@@ -911,7 +957,9 @@ class PushEntry(_message.Message):
     attempt: int
     create_time: _timestamp_pb2.Timestamp
     alert: PushEntry.Alert
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ...) -> None: ...
+    unread_count: int
+    voip_token: PushToken
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ..., unread_count: _Optional[int] = ..., voip_token: _Optional[_Union[PushToken, _Mapping]] = ...) -> None: ...
 
 class LeasePushEntriesRequest(_message.Message):
     __slots__ = ("max_entries", "lease_duration", "wait", "request_id")
@@ -934,18 +982,20 @@ class LeasePushEntriesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[PushEntry, _Mapping]]] = ...) -> None: ...
 
 class PushResult(_message.Message):
-    __slots__ = ("user_id", "device_id", "lease_revision", "outcome", "retry_delay")
+    __slots__ = ("user_id", "device_id", "lease_revision", "outcome", "retry_delay", "token_kind")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     RETRY_DELAY_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_KIND_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     lease_revision: int
     outcome: PushOutcome
     retry_delay: _duration_pb2.Duration
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., lease_revision: _Optional[int] = ..., outcome: _Optional[_Union[PushOutcome, str]] = ..., retry_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    token_kind: PushTokenKind
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., lease_revision: _Optional[int] = ..., outcome: _Optional[_Union[PushOutcome, str]] = ..., retry_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., token_kind: _Optional[_Union[PushTokenKind, str]] = ...) -> None: ...
 
 class AcknowledgePushEntriesRequest(_message.Message):
     __slots__ = ("results", "request_id")

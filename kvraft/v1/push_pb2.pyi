@@ -1,7 +1,11 @@
+import datetime
+
+from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import message_pb2 as _message_pb2
 from kvraft.v1 import operation_pb2 as _operation_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
@@ -10,6 +14,8 @@ from kvraft.v1.message_pb2 import MediaRef as MediaRef
 from kvraft.v1.message_pb2 import Message as Message
 from kvraft.v1.message_pb2 import MessageEvent as MessageEvent
 from kvraft.v1.message_pb2 import ConversationSettings as ConversationSettings
+from kvraft.v1.message_pb2 import UpdateConversationSettingsRequest as UpdateConversationSettingsRequest
+from kvraft.v1.message_pb2 import UpdateConversationSettingsResponse as UpdateConversationSettingsResponse
 from kvraft.v1.message_pb2 import DevicePayload as DevicePayload
 from kvraft.v1.message_pb2 import Receipt as Receipt
 from kvraft.v1.message_pb2 import DeviceResult as DeviceResult
@@ -77,6 +83,7 @@ from kvraft.v1.message_pb2 import ContentType as ContentType
 from kvraft.v1.message_pb2 import MembershipChange as MembershipChange
 from kvraft.v1.message_pb2 import SendView as SendView
 from kvraft.v1.message_pb2 import SendOutcome as SendOutcome
+from kvraft.v1.message_pb2 import PushTokenKind as PushTokenKind
 from kvraft.v1.message_pb2 import PushOutcome as PushOutcome
 
 DESCRIPTOR: _descriptor.FileDescriptor
@@ -106,10 +113,37 @@ SEND_OUTCOME_BLOCKED: _message_pb2.SendOutcome
 SEND_OUTCOME_HANDED_OVER: _message_pb2.SendOutcome
 SEND_OUTCOME_NOT_ONLINE: _message_pb2.SendOutcome
 SEND_OUTCOME_NO_RECIPIENTS: _message_pb2.SendOutcome
+PUSH_TOKEN_KIND_UNSPECIFIED: _message_pb2.PushTokenKind
+PUSH_TOKEN_KIND_ALERT: _message_pb2.PushTokenKind
+PUSH_TOKEN_KIND_VOIP: _message_pb2.PushTokenKind
 PUSH_OUTCOME_UNSPECIFIED: _message_pb2.PushOutcome
 PUSH_OUTCOME_SENT: _message_pb2.PushOutcome
 PUSH_OUTCOME_RETRY: _message_pb2.PushOutcome
 PUSH_OUTCOME_TOKEN_INVALID: _message_pb2.PushOutcome
+
+class PushState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PUSH_STATE_UNSPECIFIED: _ClassVar[PushState]
+    PUSH_STATE_ONLINE: _ClassVar[PushState]
+    PUSH_STATE_IDLE: _ClassVar[PushState]
+    PUSH_STATE_WAITING: _ClassVar[PushState]
+    PUSH_STATE_LEASED: _ClassVar[PushState]
+    PUSH_STATE_DELAYED: _ClassVar[PushState]
+
+class PushTokenLoss(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PUSH_TOKEN_LOSS_UNSPECIFIED: _ClassVar[PushTokenLoss]
+    PUSH_TOKEN_LOSS_REJECTED: _ClassVar[PushTokenLoss]
+    PUSH_TOKEN_LOSS_TAKEN_OVER: _ClassVar[PushTokenLoss]
+PUSH_STATE_UNSPECIFIED: PushState
+PUSH_STATE_ONLINE: PushState
+PUSH_STATE_IDLE: PushState
+PUSH_STATE_WAITING: PushState
+PUSH_STATE_LEASED: PushState
+PUSH_STATE_DELAYED: PushState
+PUSH_TOKEN_LOSS_UNSPECIFIED: PushTokenLoss
+PUSH_TOKEN_LOSS_REJECTED: PushTokenLoss
+PUSH_TOKEN_LOSS_TAKEN_OVER: PushTokenLoss
 
 class ListPushTokensRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "consistency", "min_revision")
@@ -124,18 +158,47 @@ class ListPushTokensRequest(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
 
 class ListPushTokensResponse(_message.Message):
-    __slots__ = ("header", "tokens")
+    __slots__ = ("header", "tokens", "lost_tokens")
     class DeviceToken(_message.Message):
-        __slots__ = ("device_id", "token", "pending")
+        __slots__ = ("device_id", "token", "pending", "voip_token", "state", "attempts", "pending_time", "return_time", "last_attempt_time", "last_outcome", "last_alerted")
         DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
         TOKEN_FIELD_NUMBER: _ClassVar[int]
         PENDING_FIELD_NUMBER: _ClassVar[int]
+        VOIP_TOKEN_FIELD_NUMBER: _ClassVar[int]
+        STATE_FIELD_NUMBER: _ClassVar[int]
+        ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+        PENDING_TIME_FIELD_NUMBER: _ClassVar[int]
+        RETURN_TIME_FIELD_NUMBER: _ClassVar[int]
+        LAST_ATTEMPT_TIME_FIELD_NUMBER: _ClassVar[int]
+        LAST_OUTCOME_FIELD_NUMBER: _ClassVar[int]
+        LAST_ALERTED_FIELD_NUMBER: _ClassVar[int]
         device_id: str
         token: _message_pb2.PushToken
         pending: bool
-        def __init__(self, device_id: _Optional[str] = ..., token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., pending: _Optional[bool] = ...) -> None: ...
+        voip_token: _message_pb2.PushToken
+        state: PushState
+        attempts: int
+        pending_time: _timestamp_pb2.Timestamp
+        return_time: _timestamp_pb2.Timestamp
+        last_attempt_time: _timestamp_pb2.Timestamp
+        last_outcome: _message_pb2.PushOutcome
+        last_alerted: bool
+        def __init__(self, device_id: _Optional[str] = ..., token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., pending: _Optional[bool] = ..., voip_token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., state: _Optional[_Union[PushState, str]] = ..., attempts: _Optional[int] = ..., pending_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., return_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_attempt_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_outcome: _Optional[_Union[_message_pb2.PushOutcome, str]] = ..., last_alerted: _Optional[bool] = ...) -> None: ...
+    class LostToken(_message.Message):
+        __slots__ = ("device_id", "kind", "reason", "lose_time")
+        DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+        KIND_FIELD_NUMBER: _ClassVar[int]
+        REASON_FIELD_NUMBER: _ClassVar[int]
+        LOSE_TIME_FIELD_NUMBER: _ClassVar[int]
+        device_id: str
+        kind: _message_pb2.PushTokenKind
+        reason: PushTokenLoss
+        lose_time: _timestamp_pb2.Timestamp
+        def __init__(self, device_id: _Optional[str] = ..., kind: _Optional[_Union[_message_pb2.PushTokenKind, str]] = ..., reason: _Optional[_Union[PushTokenLoss, str]] = ..., lose_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TOKENS_FIELD_NUMBER: _ClassVar[int]
+    LOST_TOKENS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     tokens: _containers.RepeatedCompositeFieldContainer[ListPushTokensResponse.DeviceToken]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., tokens: _Optional[_Iterable[_Union[ListPushTokensResponse.DeviceToken, _Mapping]]] = ...) -> None: ...
+    lost_tokens: _containers.RepeatedCompositeFieldContainer[ListPushTokensResponse.LostToken]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., tokens: _Optional[_Iterable[_Union[ListPushTokensResponse.DeviceToken, _Mapping]]] = ..., lost_tokens: _Optional[_Iterable[_Union[ListPushTokensResponse.LostToken, _Mapping]]] = ...) -> None: ...

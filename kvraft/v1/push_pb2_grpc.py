@@ -68,22 +68,23 @@ class PushServiceServicer:
     """
 
     def SetPushToken(self, request, context):
-        """Sets or replaces a device's push token. Removing the device or revoking its sessions deletes
-        the token. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
+        """Sets or replaces a device's push token, and deletes it from any other device of any user that
+        has it. Removing the device or revoking its sessions deletes the token. An unknown device returns
+        NOT_FOUND with reason DEVICE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeletePushToken(self, request, context):
-        """Deletes a device's push token and its feed entry, if it has them.
+        """Deletes a device's push tokens, and with the last one its feed entry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListPushTokens(self, request, context):
-        """Lists the push tokens of a user's devices.
+        """Lists the push tokens of a user's devices, and the state of their notifications.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

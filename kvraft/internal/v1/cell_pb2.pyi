@@ -204,7 +204,7 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "erasure", "log_floor_request", "log_floor", "media_removal", "media_probe", "media_release", "media_revocation")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "erasure", "log_floor_request", "log_floor", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens")
     class MediaCopies(_message.Message):
         __slots__ = ("message", "revision", "user_ids", "group_id", "accept_ms", "logs")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -250,6 +250,34 @@ class Effect(_message.Message):
         log_floor_revision: int
         log_messages_from: int
         def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ..., log_messages_from: _Optional[int] = ...) -> None: ...
+    class Disappearance(_message.Message):
+        __slots__ = ("user_id", "after_ms", "version", "cause")
+        class Cause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+            __slots__ = ()
+            CAUSE_UNSPECIFIED: _ClassVar[Effect.Disappearance.Cause]
+            CAUSE_IGNORED: _ClassVar[Effect.Disappearance.Cause]
+            CAUSE_ERASED: _ClassVar[Effect.Disappearance.Cause]
+        CAUSE_UNSPECIFIED: Effect.Disappearance.Cause
+        CAUSE_IGNORED: Effect.Disappearance.Cause
+        CAUSE_ERASED: Effect.Disappearance.Cause
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+        VERSION_FIELD_NUMBER: _ClassVar[int]
+        CAUSE_FIELD_NUMBER: _ClassVar[int]
+        user_id: str
+        after_ms: int
+        version: int
+        cause: Effect.Disappearance.Cause
+        def __init__(self, user_id: _Optional[str] = ..., after_ms: _Optional[int] = ..., version: _Optional[int] = ..., cause: _Optional[_Union[Effect.Disappearance.Cause, str]] = ...) -> None: ...
+    class TokenClaim(_message.Message):
+        __slots__ = ("token", "holder", "version")
+        TOKEN_FIELD_NUMBER: _ClassVar[int]
+        HOLDER_FIELD_NUMBER: _ClassVar[int]
+        VERSION_FIELD_NUMBER: _ClassVar[int]
+        token: bytes
+        holder: bytes
+        version: int
+        def __init__(self, token: _Optional[bytes] = ..., holder: _Optional[bytes] = ..., version: _Optional[int] = ...) -> None: ...
     class LogFloor(_message.Message):
         __slots__ = ("group_id", "revision")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
@@ -311,6 +339,11 @@ class Effect(_message.Message):
     MEDIA_PROBE_FIELD_NUMBER: _ClassVar[int]
     MEDIA_RELEASE_FIELD_NUMBER: _ClassVar[int]
     MEDIA_REVOCATION_FIELD_NUMBER: _ClassVar[int]
+    DISAPPEARANCE_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    UNCLAIM_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_OLD_TOKENS_FIELD_NUMBER: _ClassVar[int]
     owner_ids: _containers.RepeatedScalarFieldContainer[str]
     revision: int
     clock_ms: int
@@ -337,4 +370,9 @@ class Effect(_message.Message):
     media_probe: Effect.MediaCopies
     media_release: Effect.MediaCopies
     media_revocation: Effect.MediaCopies
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ...) -> None: ...
+    disappearance: Effect.Disappearance
+    claim_token: Effect.TokenClaim
+    unclaim_token: Effect.TokenClaim
+    release_token: Effect.TokenClaim
+    claim_old_tokens: bool
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ...) -> None: ...

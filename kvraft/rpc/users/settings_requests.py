@@ -1,4 +1,4 @@
-"""Validation of user settings and history retention. Each check raises RequestError."""
+"""Validation of user settings, conversation settings and history retention. Each check raises RequestError."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from kvraft.api.limits import HISTORY_AGE_MS_MAX, HISTORY_MESSAGES_MAX
 from kvraft.machine.users.accounts import settings
 from kvraft.rpc.rules import check_most, invalid
 from kvraft.rpc.users.checks import check_user_id
-from kvraft.rpc.users.edit_checks import check_duration, check_mask
-from kvraft.rpc.users.field_rules import validator
-from kvraft.v1 import common_pb2, settings_pb2
+from kvraft.rpc.users.edit_checks import check_duration, check_mask, check_timestamp
+from kvraft.rpc.users.field_rules import check_fields, validator
+from kvraft.v1 import common_pb2, message_pb2, settings_pb2
+
+DISAPPEAR_S_MAX = 366 * 24 * 60 * 60
 
 
 @validator(settings_pb2.UpdateUserSettingsRequest)
@@ -20,6 +22,19 @@ def check_update_settings(request: settings_pb2.UpdateUserSettingsRequest) -> No
     visibility = request.settings.presence_visibility
     if visibility not in settings_pb2.PresenceVisibility.values():
         raise invalid("settings.presence_visibility", f"has unknown value {visibility}")
+
+
+@validator(message_pb2.UpdateConversationSettingsRequest)
+def check_update_conversation(request: message_pb2.UpdateConversationSettingsRequest) -> None:
+    """Checks an UpdateConversationSettings."""
+    check_fields(request)
+    check_mask("update_mask", request.update_mask, ("mute_until", "disappear_after"))
+    check_timestamp("settings.mute_until", request.settings.mute_until)
+    is_set = request.settings.HasField("disappear_after")
+    if request.group_id and (is_set or "disappear_after" in request.update_mask.paths):
+        raise invalid("settings.disappear_after", "is for direct conversations; use UpdateGroup")
+    if is_set:
+        check_duration("settings.disappear_after", request.settings.disappear_after, 1, DISAPPEAR_S_MAX)
 
 
 def check_retention(field: str, retention: common_pb2.Retention) -> None:

@@ -18,6 +18,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -301,6 +302,59 @@ func (SendOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{3}
 }
 
+// The purpose of a push token. A device has at most one token of each kind.
+type PushTokenKind int32
+
+const (
+	// Defaults to ALERT, except in DeletePushToken.
+	PushTokenKind_PUSH_TOKEN_KIND_UNSPECIFIED PushTokenKind = 0
+	// For alerts, badges and silent notifications.
+	PushTokenKind_PUSH_TOKEN_KIND_ALERT PushTokenKind = 1
+	// For incoming calls, such as a PushKit token.
+	PushTokenKind_PUSH_TOKEN_KIND_VOIP PushTokenKind = 2
+)
+
+// Enum value maps for PushTokenKind.
+var (
+	PushTokenKind_name = map[int32]string{
+		0: "PUSH_TOKEN_KIND_UNSPECIFIED",
+		1: "PUSH_TOKEN_KIND_ALERT",
+		2: "PUSH_TOKEN_KIND_VOIP",
+	}
+	PushTokenKind_value = map[string]int32{
+		"PUSH_TOKEN_KIND_UNSPECIFIED": 0,
+		"PUSH_TOKEN_KIND_ALERT":       1,
+		"PUSH_TOKEN_KIND_VOIP":        2,
+	}
+)
+
+func (x PushTokenKind) Enum() *PushTokenKind {
+	p := new(PushTokenKind)
+	*p = x
+	return p
+}
+
+func (x PushTokenKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PushTokenKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_message_proto_enumTypes[4].Descriptor()
+}
+
+func (PushTokenKind) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_message_proto_enumTypes[4]
+}
+
+func (x PushTokenKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PushTokenKind.Descriptor instead.
+func (PushTokenKind) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{4}
+}
+
 // What a worker did with an entry.
 type PushOutcome int32
 
@@ -312,7 +366,8 @@ const (
 	PushOutcome_PUSH_OUTCOME_SENT PushOutcome = 1
 	// The notification failed. The entry returns after `retry_delay`.
 	PushOutcome_PUSH_OUTCOME_RETRY PushOutcome = 2
-	// The provider rejected the token. The token and the entry are deleted.
+	// The provider rejected the token. It is deleted, unless it was set again during the lease. The
+	// entry returns at once if the device still has a token.
 	PushOutcome_PUSH_OUTCOME_TOKEN_INVALID PushOutcome = 3
 )
 
@@ -343,11 +398,11 @@ func (x PushOutcome) String() string {
 }
 
 func (PushOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_message_proto_enumTypes[4].Descriptor()
+	return file_kvraft_v1_message_proto_enumTypes[5].Descriptor()
 }
 
 func (PushOutcome) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_message_proto_enumTypes[4]
+	return &file_kvraft_v1_message_proto_enumTypes[5]
 }
 
 func (x PushOutcome) Number() protoreflect.EnumNumber {
@@ -356,7 +411,7 @@ func (x PushOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PushOutcome.Descriptor instead.
 func (PushOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{5}
 }
 
 // The values of `kvraft.v1.GroupRole`, repeated so that this file compiles without group.proto.
@@ -400,11 +455,11 @@ func (x MessageEvent_Membership_GroupRole) String() string {
 }
 
 func (MessageEvent_Membership_GroupRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_message_proto_enumTypes[5].Descriptor()
+	return file_kvraft_v1_message_proto_enumTypes[6].Descriptor()
 }
 
 func (MessageEvent_Membership_GroupRole) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_message_proto_enumTypes[5]
+	return &file_kvraft_v1_message_proto_enumTypes[6]
 }
 
 func (x MessageEvent_Membership_GroupRole) Number() protoreflect.EnumNumber {
@@ -457,11 +512,11 @@ func (x UpdateUploadCommand_Step) String() string {
 }
 
 func (UpdateUploadCommand_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_message_proto_enumTypes[6].Descriptor()
+	return file_kvraft_v1_message_proto_enumTypes[7].Descriptor()
 }
 
 func (UpdateUploadCommand_Step) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_message_proto_enumTypes[6]
+	return &file_kvraft_v1_message_proto_enumTypes[7]
 }
 
 func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
@@ -470,7 +525,7 @@ func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateUploadCommand_Step.Descriptor instead.
 func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63, 0}
 }
 
 // A reference to an externally stored file.
@@ -991,6 +1046,195 @@ func (x *ConversationSettings) GetDisappearAfter() *durationpb.Duration {
 	return nil
 }
 
+// Request for UpdateConversationSettings.
+type UpdateConversationSettingsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user whose conversation it is.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// The other side of the conversation.
+	//
+	// Types that are valid to be assigned to Conversation:
+	//
+	//	*UpdateConversationSettingsRequest_PeerId
+	//	*UpdateConversationSettingsRequest_GroupId
+	Conversation isUpdateConversationSettingsRequest_Conversation `protobuf_oneof:"conversation"`
+	// New settings.
+	Settings *ConversationSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Fields to update: `mute_until` or `disappear_after` (default: those that are set). Name a field
+	// without setting it to turn it off. Updating `mute_until` also clears `Contact.mute_until`.
+	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
+	// Optional ID of the device on which the user changed them. It receives no event.
+	DeviceId string `protobuf:"bytes,6,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateConversationSettingsRequest) Reset() {
+	*x = UpdateConversationSettingsRequest{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateConversationSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateConversationSettingsRequest) ProtoMessage() {}
+
+func (x *UpdateConversationSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateConversationSettingsRequest.ProtoReflect.Descriptor instead.
+func (*UpdateConversationSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UpdateConversationSettingsRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *UpdateConversationSettingsRequest) GetConversation() isUpdateConversationSettingsRequest_Conversation {
+	if x != nil {
+		return x.Conversation
+	}
+	return nil
+}
+
+func (x *UpdateConversationSettingsRequest) GetPeerId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*UpdateConversationSettingsRequest_PeerId); ok {
+			return x.PeerId
+		}
+	}
+	return ""
+}
+
+func (x *UpdateConversationSettingsRequest) GetGroupId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*UpdateConversationSettingsRequest_GroupId); ok {
+			return x.GroupId
+		}
+	}
+	return ""
+}
+
+func (x *UpdateConversationSettingsRequest) GetSettings() *ConversationSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *UpdateConversationSettingsRequest) GetUpdateMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.UpdateMask
+	}
+	return nil
+}
+
+func (x *UpdateConversationSettingsRequest) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+func (x *UpdateConversationSettingsRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+type isUpdateConversationSettingsRequest_Conversation interface {
+	isUpdateConversationSettingsRequest_Conversation()
+}
+
+type UpdateConversationSettingsRequest_PeerId struct {
+	// ID of the other user.
+	PeerId string `protobuf:"bytes,2,opt,name=peer_id,json=peerId,proto3,oneof"`
+}
+
+type UpdateConversationSettingsRequest_GroupId struct {
+	// ID of the group.
+	GroupId string `protobuf:"bytes,3,opt,name=group_id,json=groupId,proto3,oneof"`
+}
+
+func (*UpdateConversationSettingsRequest_PeerId) isUpdateConversationSettingsRequest_Conversation() {}
+
+func (*UpdateConversationSettingsRequest_GroupId) isUpdateConversationSettingsRequest_Conversation() {
+}
+
+// Response from UpdateConversationSettings.
+type UpdateConversationSettingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the write, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The resulting settings.
+	Settings      *ConversationSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateConversationSettingsResponse) Reset() {
+	*x = UpdateConversationSettingsResponse{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateConversationSettingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateConversationSettingsResponse) ProtoMessage() {}
+
+func (x *UpdateConversationSettingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateConversationSettingsResponse.ProtoReflect.Descriptor instead.
+func (*UpdateConversationSettingsResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *UpdateConversationSettingsResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *UpdateConversationSettingsResponse) GetSettings() *ConversationSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // The payload of a message for one device, such as a ciphertext for its session keys.
 type DevicePayload struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1006,7 +1250,7 @@ type DevicePayload struct {
 
 func (x *DevicePayload) Reset() {
 	*x = DevicePayload{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[4]
+	mi := &file_kvraft_v1_message_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1018,7 +1262,7 @@ func (x *DevicePayload) String() string {
 func (*DevicePayload) ProtoMessage() {}
 
 func (x *DevicePayload) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[4]
+	mi := &file_kvraft_v1_message_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1031,7 +1275,7 @@ func (x *DevicePayload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DevicePayload.ProtoReflect.Descriptor instead.
 func (*DevicePayload) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DevicePayload) GetUserId() string {
@@ -1072,7 +1316,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[5]
+	mi := &file_kvraft_v1_message_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1328,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[5]
+	mi := &file_kvraft_v1_message_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1341,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Receipt) GetUserId() string {
@@ -1146,7 +1390,7 @@ type DeviceResult struct {
 
 func (x *DeviceResult) Reset() {
 	*x = DeviceResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[6]
+	mi := &file_kvraft_v1_message_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1158,7 +1402,7 @@ func (x *DeviceResult) String() string {
 func (*DeviceResult) ProtoMessage() {}
 
 func (x *DeviceResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[6]
+	mi := &file_kvraft_v1_message_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1171,7 +1415,7 @@ func (x *DeviceResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceResult.ProtoReflect.Descriptor instead.
 func (*DeviceResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeviceResult) GetUserId() string {
@@ -1247,7 +1491,7 @@ type SendMessageRequest struct {
 
 func (x *SendMessageRequest) Reset() {
 	*x = SendMessageRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[7]
+	mi := &file_kvraft_v1_message_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1259,7 +1503,7 @@ func (x *SendMessageRequest) String() string {
 func (*SendMessageRequest) ProtoMessage() {}
 
 func (x *SendMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[7]
+	mi := &file_kvraft_v1_message_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1272,7 +1516,7 @@ func (x *SendMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendMessageRequest.ProtoReflect.Descriptor instead.
 func (*SendMessageRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SendMessageRequest) GetMessage() *Message {
@@ -1409,7 +1653,7 @@ type SendMessageResponse struct {
 
 func (x *SendMessageResponse) Reset() {
 	*x = SendMessageResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[8]
+	mi := &file_kvraft_v1_message_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1421,7 +1665,7 @@ func (x *SendMessageResponse) String() string {
 func (*SendMessageResponse) ProtoMessage() {}
 
 func (x *SendMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[8]
+	mi := &file_kvraft_v1_message_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1434,7 +1678,7 @@ func (x *SendMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendMessageResponse.ProtoReflect.Descriptor instead.
 func (*SendMessageResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SendMessageResponse) GetHeader() *ResponseHeader {
@@ -1503,7 +1747,7 @@ type BatchSendMessagesRequest struct {
 
 func (x *BatchSendMessagesRequest) Reset() {
 	*x = BatchSendMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[9]
+	mi := &file_kvraft_v1_message_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1759,7 @@ func (x *BatchSendMessagesRequest) String() string {
 func (*BatchSendMessagesRequest) ProtoMessage() {}
 
 func (x *BatchSendMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[9]
+	mi := &file_kvraft_v1_message_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1772,7 @@ func (x *BatchSendMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchSendMessagesRequest.ProtoReflect.Descriptor instead.
 func (*BatchSendMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BatchSendMessagesRequest) GetRequests() []*SendMessageRequest {
@@ -1565,7 +1809,7 @@ type BatchSendMessagesResponse struct {
 
 func (x *BatchSendMessagesResponse) Reset() {
 	*x = BatchSendMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[10]
+	mi := &file_kvraft_v1_message_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1821,7 @@ func (x *BatchSendMessagesResponse) String() string {
 func (*BatchSendMessagesResponse) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[10]
+	mi := &file_kvraft_v1_message_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1834,7 @@ func (x *BatchSendMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchSendMessagesResponse.ProtoReflect.Descriptor instead.
 func (*BatchSendMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BatchSendMessagesResponse) GetHeader() *ResponseHeader {
@@ -1624,7 +1868,7 @@ type SendError struct {
 
 func (x *SendError) Reset() {
 	*x = SendError{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[11]
+	mi := &file_kvraft_v1_message_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1636,7 +1880,7 @@ func (x *SendError) String() string {
 func (*SendError) ProtoMessage() {}
 
 func (x *SendError) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[11]
+	mi := &file_kvraft_v1_message_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1649,7 +1893,7 @@ func (x *SendError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendError.ProtoReflect.Descriptor instead.
 func (*SendError) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SendError) GetCode() int32 {
@@ -1710,7 +1954,7 @@ type EditMessageRequest struct {
 
 func (x *EditMessageRequest) Reset() {
 	*x = EditMessageRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[12]
+	mi := &file_kvraft_v1_message_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1966,7 @@ func (x *EditMessageRequest) String() string {
 func (*EditMessageRequest) ProtoMessage() {}
 
 func (x *EditMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[12]
+	mi := &file_kvraft_v1_message_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1979,7 @@ func (x *EditMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditMessageRequest.ProtoReflect.Descriptor instead.
 func (*EditMessageRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EditMessageRequest) GetMessageId() string {
@@ -1843,7 +2087,7 @@ type EditMessageResponse struct {
 
 func (x *EditMessageResponse) Reset() {
 	*x = EditMessageResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[13]
+	mi := &file_kvraft_v1_message_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +2099,7 @@ func (x *EditMessageResponse) String() string {
 func (*EditMessageResponse) ProtoMessage() {}
 
 func (x *EditMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[13]
+	mi := &file_kvraft_v1_message_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +2112,7 @@ func (x *EditMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditMessageResponse.ProtoReflect.Descriptor instead.
 func (*EditMessageResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EditMessageResponse) GetHeader() *ResponseHeader {
@@ -1911,7 +2155,7 @@ type DeleteMessageRequest struct {
 
 func (x *DeleteMessageRequest) Reset() {
 	*x = DeleteMessageRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[14]
+	mi := &file_kvraft_v1_message_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1923,7 +2167,7 @@ func (x *DeleteMessageRequest) String() string {
 func (*DeleteMessageRequest) ProtoMessage() {}
 
 func (x *DeleteMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[14]
+	mi := &file_kvraft_v1_message_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1936,7 +2180,7 @@ func (x *DeleteMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessageRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMessageRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteMessageRequest) GetMessageId() string {
@@ -2030,7 +2274,7 @@ type DeleteMessageResponse struct {
 
 func (x *DeleteMessageResponse) Reset() {
 	*x = DeleteMessageResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[15]
+	mi := &file_kvraft_v1_message_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2286,7 @@ func (x *DeleteMessageResponse) String() string {
 func (*DeleteMessageResponse) ProtoMessage() {}
 
 func (x *DeleteMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[15]
+	mi := &file_kvraft_v1_message_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2299,7 @@ func (x *DeleteMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessageResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMessageResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteMessageResponse) GetHeader() *ResponseHeader {
@@ -2083,7 +2327,7 @@ type ReceiveMessagesRequest struct {
 
 func (x *ReceiveMessagesRequest) Reset() {
 	*x = ReceiveMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[16]
+	mi := &file_kvraft_v1_message_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2095,7 +2339,7 @@ func (x *ReceiveMessagesRequest) String() string {
 func (*ReceiveMessagesRequest) ProtoMessage() {}
 
 func (x *ReceiveMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[16]
+	mi := &file_kvraft_v1_message_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2108,7 +2352,7 @@ func (x *ReceiveMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReceiveMessagesRequest) GetCommands() []*ReceiveCommand {
@@ -2135,7 +2379,7 @@ type ReceiveCommand struct {
 
 func (x *ReceiveCommand) Reset() {
 	*x = ReceiveCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[17]
+	mi := &file_kvraft_v1_message_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2391,7 @@ func (x *ReceiveCommand) String() string {
 func (*ReceiveCommand) ProtoMessage() {}
 
 func (x *ReceiveCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[17]
+	mi := &file_kvraft_v1_message_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2404,7 @@ func (x *ReceiveCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReceiveCommand) GetCommand() isReceiveCommand_Command {
@@ -2237,7 +2481,7 @@ type Nack struct {
 
 func (x *Nack) Reset() {
 	*x = Nack{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[18]
+	mi := &file_kvraft_v1_message_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2249,7 +2493,7 @@ func (x *Nack) String() string {
 func (*Nack) ProtoMessage() {}
 
 func (x *Nack) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[18]
+	mi := &file_kvraft_v1_message_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2262,7 +2506,7 @@ func (x *Nack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Nack.ProtoReflect.Descriptor instead.
 func (*Nack) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Nack) GetSeq() uint64 {
@@ -2297,7 +2541,7 @@ type ReceiveMessagesResponse struct {
 
 func (x *ReceiveMessagesResponse) Reset() {
 	*x = ReceiveMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[19]
+	mi := &file_kvraft_v1_message_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2309,7 +2553,7 @@ func (x *ReceiveMessagesResponse) String() string {
 func (*ReceiveMessagesResponse) ProtoMessage() {}
 
 func (x *ReceiveMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[19]
+	mi := &file_kvraft_v1_message_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2322,7 +2566,7 @@ func (x *ReceiveMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReceiveMessagesResponse) GetEvents() []*ReceiveEvent {
@@ -2354,7 +2598,7 @@ type ReceiveEvent struct {
 
 func (x *ReceiveEvent) Reset() {
 	*x = ReceiveEvent{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[20]
+	mi := &file_kvraft_v1_message_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2366,7 +2610,7 @@ func (x *ReceiveEvent) String() string {
 func (*ReceiveEvent) ProtoMessage() {}
 
 func (x *ReceiveEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[20]
+	mi := &file_kvraft_v1_message_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2379,7 +2623,7 @@ func (x *ReceiveEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReceiveEvent) GetAttachmentId() uint64 {
@@ -2528,7 +2772,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	mi := &file_kvraft_v1_message_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2540,7 +2784,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[21]
+	mi := &file_kvraft_v1_message_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2553,7 +2797,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Delivery) GetSeq() uint64 {
@@ -2633,7 +2877,7 @@ type Unread struct {
 
 func (x *Unread) Reset() {
 	*x = Unread{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[22]
+	mi := &file_kvraft_v1_message_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2889,7 @@ func (x *Unread) String() string {
 func (*Unread) ProtoMessage() {}
 
 func (x *Unread) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[22]
+	mi := &file_kvraft_v1_message_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2902,7 @@ func (x *Unread) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unread.ProtoReflect.Descriptor instead.
 func (*Unread) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Unread) GetCount() uint64 {
@@ -2695,7 +2939,7 @@ type PullMessagesRequest struct {
 
 func (x *PullMessagesRequest) Reset() {
 	*x = PullMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[23]
+	mi := &file_kvraft_v1_message_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2707,7 +2951,7 @@ func (x *PullMessagesRequest) String() string {
 func (*PullMessagesRequest) ProtoMessage() {}
 
 func (x *PullMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[23]
+	mi := &file_kvraft_v1_message_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2720,7 +2964,7 @@ func (x *PullMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullMessagesRequest.ProtoReflect.Descriptor instead.
 func (*PullMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PullMessagesRequest) GetUserId() string {
@@ -2773,7 +3017,7 @@ type PullMessagesResponse struct {
 
 func (x *PullMessagesResponse) Reset() {
 	*x = PullMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[24]
+	mi := &file_kvraft_v1_message_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +3029,7 @@ func (x *PullMessagesResponse) String() string {
 func (*PullMessagesResponse) ProtoMessage() {}
 
 func (x *PullMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[24]
+	mi := &file_kvraft_v1_message_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +3042,7 @@ func (x *PullMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullMessagesResponse.ProtoReflect.Descriptor instead.
 func (*PullMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PullMessagesResponse) GetHeader() *ResponseHeader {
@@ -2847,7 +3091,7 @@ type AcknowledgeMessagesRequest struct {
 
 func (x *AcknowledgeMessagesRequest) Reset() {
 	*x = AcknowledgeMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[25]
+	mi := &file_kvraft_v1_message_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2859,7 +3103,7 @@ func (x *AcknowledgeMessagesRequest) String() string {
 func (*AcknowledgeMessagesRequest) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[25]
+	mi := &file_kvraft_v1_message_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2872,7 +3116,7 @@ func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AcknowledgeMessagesRequest) GetUserId() string {
@@ -2941,7 +3185,7 @@ type AcknowledgeMessagesResponse struct {
 
 func (x *AcknowledgeMessagesResponse) Reset() {
 	*x = AcknowledgeMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[26]
+	mi := &file_kvraft_v1_message_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2953,7 +3197,7 @@ func (x *AcknowledgeMessagesResponse) String() string {
 func (*AcknowledgeMessagesResponse) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[26]
+	mi := &file_kvraft_v1_message_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2966,7 +3210,7 @@ func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{26}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AcknowledgeMessagesResponse) GetHeader() *ResponseHeader {
@@ -3043,7 +3287,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[27]
+	mi := &file_kvraft_v1_message_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3055,7 +3299,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[27]
+	mi := &file_kvraft_v1_message_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3068,7 +3312,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{27}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Queue) GetUserId() string {
@@ -3200,7 +3444,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[28]
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3212,7 +3456,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[28]
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3225,7 +3469,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{28}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetQueueRequest) GetUserId() string {
@@ -3269,7 +3513,7 @@ type GetQueueResponse struct {
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[29]
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3281,7 +3525,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[29]
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3538,7 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{29}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetQueueResponse) GetHeader() *ResponseHeader {
@@ -3334,7 +3578,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3346,7 +3590,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3359,7 +3603,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListQueuesRequest) GetUserId() string {
@@ -3428,7 +3672,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3684,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3697,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListQueuesResponse) GetHeader() *ResponseHeader {
@@ -3499,7 +3743,7 @@ type PurgeQueueRequest struct {
 
 func (x *PurgeQueueRequest) Reset() {
 	*x = PurgeQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3511,7 +3755,7 @@ func (x *PurgeQueueRequest) String() string {
 func (*PurgeQueueRequest) ProtoMessage() {}
 
 func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3524,7 +3768,7 @@ func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueRequest.ProtoReflect.Descriptor instead.
 func (*PurgeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PurgeQueueRequest) GetUserId() string {
@@ -3563,7 +3807,7 @@ type PurgeQueueResponse struct {
 
 func (x *PurgeQueueResponse) Reset() {
 	*x = PurgeQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3575,7 +3819,7 @@ func (x *PurgeQueueResponse) String() string {
 func (*PurgeQueueResponse) ProtoMessage() {}
 
 func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3588,7 +3832,7 @@ func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueResponse.ProtoReflect.Descriptor instead.
 func (*PurgeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PurgeQueueResponse) GetHeader() *ResponseHeader {
@@ -3631,7 +3875,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3887,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3900,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DeadLetter) GetSeq() uint64 {
@@ -3716,7 +3960,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3728,7 +3972,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3741,7 +3985,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListDeadLettersRequest) GetUserId() string {
@@ -3801,7 +4045,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +4057,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +4070,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -3868,7 +4112,7 @@ type RedriveDeadLettersRequest struct {
 
 func (x *RedriveDeadLettersRequest) Reset() {
 	*x = RedriveDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +4124,7 @@ func (x *RedriveDeadLettersRequest) String() string {
 func (*RedriveDeadLettersRequest) ProtoMessage() {}
 
 func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +4137,7 @@ func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RedriveDeadLettersRequest) GetUserId() string {
@@ -3939,7 +4183,7 @@ type RedriveDeadLettersResponse struct {
 
 func (x *RedriveDeadLettersResponse) Reset() {
 	*x = RedriveDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3951,7 +4195,7 @@ func (x *RedriveDeadLettersResponse) String() string {
 func (*RedriveDeadLettersResponse) ProtoMessage() {}
 
 func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3964,7 +4208,7 @@ func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RedriveDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -4005,7 +4249,7 @@ type DeleteDeadLettersRequest struct {
 
 func (x *DeleteDeadLettersRequest) Reset() {
 	*x = DeleteDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4261,7 @@ func (x *DeleteDeadLettersRequest) String() string {
 func (*DeleteDeadLettersRequest) ProtoMessage() {}
 
 func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4274,7 @@ func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeleteDeadLettersRequest) GetUserId() string {
@@ -4074,7 +4318,7 @@ type DeleteDeadLettersResponse struct {
 
 func (x *DeleteDeadLettersResponse) Reset() {
 	*x = DeleteDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4086,7 +4330,7 @@ func (x *DeleteDeadLettersResponse) String() string {
 func (*DeleteDeadLettersResponse) ProtoMessage() {}
 
 func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4099,7 +4343,7 @@ func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -4142,7 +4386,7 @@ type MarkReadRequest struct {
 
 func (x *MarkReadRequest) Reset() {
 	*x = MarkReadRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4154,7 +4398,7 @@ func (x *MarkReadRequest) String() string {
 func (*MarkReadRequest) ProtoMessage() {}
 
 func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4167,7 +4411,7 @@ func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadRequest.ProtoReflect.Descriptor instead.
 func (*MarkReadRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *MarkReadRequest) GetUserId() string {
@@ -4263,7 +4507,7 @@ type MarkReadResponse struct {
 
 func (x *MarkReadResponse) Reset() {
 	*x = MarkReadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4275,7 +4519,7 @@ func (x *MarkReadResponse) String() string {
 func (*MarkReadResponse) ProtoMessage() {}
 
 func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4288,7 +4532,7 @@ func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadResponse.ProtoReflect.Descriptor instead.
 func (*MarkReadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MarkReadResponse) GetHeader() *ResponseHeader {
@@ -4337,7 +4581,7 @@ type ClearConversationRequest struct {
 
 func (x *ClearConversationRequest) Reset() {
 	*x = ClearConversationRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4349,7 +4593,7 @@ func (x *ClearConversationRequest) String() string {
 func (*ClearConversationRequest) ProtoMessage() {}
 
 func (x *ClearConversationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4362,7 +4606,7 @@ func (x *ClearConversationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearConversationRequest.ProtoReflect.Descriptor instead.
 func (*ClearConversationRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ClearConversationRequest) GetUserId() string {
@@ -4449,7 +4693,7 @@ type ClearConversationResponse struct {
 
 func (x *ClearConversationResponse) Reset() {
 	*x = ClearConversationResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +4705,7 @@ func (x *ClearConversationResponse) String() string {
 func (*ClearConversationResponse) ProtoMessage() {}
 
 func (x *ClearConversationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +4718,7 @@ func (x *ClearConversationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearConversationResponse.ProtoReflect.Descriptor instead.
 func (*ClearConversationResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ClearConversationResponse) GetHeader() *ResponseHeader {
@@ -4504,7 +4748,7 @@ type PushToken struct {
 
 func (x *PushToken) Reset() {
 	*x = PushToken{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4516,7 +4760,7 @@ func (x *PushToken) String() string {
 func (*PushToken) ProtoMessage() {}
 
 func (x *PushToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4529,7 +4773,7 @@ func (x *PushToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushToken.ProtoReflect.Descriptor instead.
 func (*PushToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PushToken) GetProvider() string {
@@ -4556,14 +4800,16 @@ type SetPushTokenRequest struct {
 	// The token.
 	Token *PushToken `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Which of the device's tokens to set (default ALERT). Needs feature level 3.
+	Kind          PushTokenKind `protobuf:"varint,5,opt,name=kind,proto3,enum=kvraft.v1.PushTokenKind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetPushTokenRequest) Reset() {
 	*x = SetPushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4575,7 +4821,7 @@ func (x *SetPushTokenRequest) String() string {
 func (*SetPushTokenRequest) ProtoMessage() {}
 
 func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4588,7 +4834,7 @@ func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenRequest.ProtoReflect.Descriptor instead.
 func (*SetPushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetPushTokenRequest) GetUserId() string {
@@ -4619,6 +4865,13 @@ func (x *SetPushTokenRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *SetPushTokenRequest) GetKind() PushTokenKind {
+	if x != nil {
+		return x.Kind
+	}
+	return PushTokenKind_PUSH_TOKEN_KIND_UNSPECIFIED
+}
+
 // Response from SetPushToken.
 type SetPushTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4630,7 +4883,7 @@ type SetPushTokenResponse struct {
 
 func (x *SetPushTokenResponse) Reset() {
 	*x = SetPushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4642,7 +4895,7 @@ func (x *SetPushTokenResponse) String() string {
 func (*SetPushTokenResponse) ProtoMessage() {}
 
 func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4655,7 +4908,7 @@ func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenResponse.ProtoReflect.Descriptor instead.
 func (*SetPushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetPushTokenResponse) GetHeader() *ResponseHeader {
@@ -4673,14 +4926,16 @@ type DeletePushTokenRequest struct {
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Which of the device's tokens to delete (default: both). Needs feature level 3.
+	Kind          PushTokenKind `protobuf:"varint,4,opt,name=kind,proto3,enum=kvraft.v1.PushTokenKind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeletePushTokenRequest) Reset() {
 	*x = DeletePushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4692,7 +4947,7 @@ func (x *DeletePushTokenRequest) String() string {
 func (*DeletePushTokenRequest) ProtoMessage() {}
 
 func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4705,7 +4960,7 @@ func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DeletePushTokenRequest) GetUserId() string {
@@ -4729,6 +4984,13 @@ func (x *DeletePushTokenRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *DeletePushTokenRequest) GetKind() PushTokenKind {
+	if x != nil {
+		return x.Kind
+	}
+	return PushTokenKind_PUSH_TOKEN_KIND_UNSPECIFIED
+}
+
 // Response from DeletePushToken.
 type DeletePushTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4742,7 +5004,7 @@ type DeletePushTokenResponse struct {
 
 func (x *DeletePushTokenResponse) Reset() {
 	*x = DeletePushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4754,7 +5016,7 @@ func (x *DeletePushTokenResponse) String() string {
 func (*DeletePushTokenResponse) ProtoMessage() {}
 
 func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4767,7 +5029,7 @@ func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DeletePushTokenResponse) GetHeader() *ResponseHeader {
@@ -4791,7 +5053,7 @@ type PushEntry struct {
 	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// The device's push token.
+	// The device's alert token. Unset if it has only a VoIP token.
 	Token *PushToken `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Identifies this lease of the entry in AcknowledgePushEntries.
 	LeaseRevision uint64 `protobuf:"varint,4,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
@@ -4801,16 +5063,21 @@ type PushEntry struct {
 	Attempt uint32 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// Time at which the entry entered the feed, in replicated time.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// The newest message from another user since the last notification. Unset if only receipts,
-	// events and the user's own messages arrived, which call for a silent notification.
-	Alert         *PushEntry_Alert `protobuf:"bytes,8,opt,name=alert,proto3" json:"alert,omitempty"`
+	// The newest message from another user since the last notification that is not read, muted,
+	// deleted or expired. Unset if there is none, which calls for a silent notification.
+	Alert *PushEntry_Alert `protobuf:"bytes,8,opt,name=alert,proto3" json:"alert,omitempty"`
+	// The badge count: the user's unread messages in all conversations with history, including muted
+	// ones, as in GetUnreadTotal.
+	UnreadCount uint64 `protobuf:"varint,9,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
+	// The device's VoIP token, if it has one.
+	VoipToken     *PushToken `protobuf:"bytes,10,opt,name=voip_token,json=voipToken,proto3" json:"voip_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4822,7 +5089,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4835,7 +5102,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PushEntry) GetUserId() string {
@@ -4894,6 +5161,20 @@ func (x *PushEntry) GetAlert() *PushEntry_Alert {
 	return nil
 }
 
+func (x *PushEntry) GetUnreadCount() uint64 {
+	if x != nil {
+		return x.UnreadCount
+	}
+	return 0
+}
+
+func (x *PushEntry) GetVoipToken() *PushToken {
+	if x != nil {
+		return x.VoipToken
+	}
+	return nil
+}
+
 // Request for LeasePushEntries.
 type LeasePushEntriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4911,7 +5192,7 @@ type LeasePushEntriesRequest struct {
 
 func (x *LeasePushEntriesRequest) Reset() {
 	*x = LeasePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4923,7 +5204,7 @@ func (x *LeasePushEntriesRequest) String() string {
 func (*LeasePushEntriesRequest) ProtoMessage() {}
 
 func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4936,7 +5217,7 @@ func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LeasePushEntriesRequest) GetMaxEntries() uint32 {
@@ -4980,7 +5261,7 @@ type LeasePushEntriesResponse struct {
 
 func (x *LeasePushEntriesResponse) Reset() {
 	*x = LeasePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5273,7 @@ func (x *LeasePushEntriesResponse) String() string {
 func (*LeasePushEntriesResponse) ProtoMessage() {}
 
 func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5286,7 @@ func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LeasePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -5034,14 +5315,16 @@ type PushResult struct {
 	// The outcome (default SENT).
 	Outcome PushOutcome `protobuf:"varint,4,opt,name=outcome,proto3,enum=kvraft.v1.PushOutcome" json:"outcome,omitempty"`
 	// With RETRY, the delay before the entry returns, at most 1 hour (default: none).
-	RetryDelay    *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_delay,json=retryDelay,proto3" json:"retry_delay,omitempty"`
+	RetryDelay *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_delay,json=retryDelay,proto3" json:"retry_delay,omitempty"`
+	// With TOKEN_INVALID, the token that was rejected (default ALERT). Needs feature level 3.
+	TokenKind     PushTokenKind `protobuf:"varint,6,opt,name=token_kind,json=tokenKind,proto3,enum=kvraft.v1.PushTokenKind" json:"token_kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PushResult) Reset() {
 	*x = PushResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5053,7 +5336,7 @@ func (x *PushResult) String() string {
 func (*PushResult) ProtoMessage() {}
 
 func (x *PushResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5066,7 +5349,7 @@ func (x *PushResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResult.ProtoReflect.Descriptor instead.
 func (*PushResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PushResult) GetUserId() string {
@@ -5104,6 +5387,13 @@ func (x *PushResult) GetRetryDelay() *durationpb.Duration {
 	return nil
 }
 
+func (x *PushResult) GetTokenKind() PushTokenKind {
+	if x != nil {
+		return x.TokenKind
+	}
+	return PushTokenKind_PUSH_TOKEN_KIND_UNSPECIFIED
+}
+
 // Request for AcknowledgePushEntries.
 type AcknowledgePushEntriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5117,7 +5407,7 @@ type AcknowledgePushEntriesRequest struct {
 
 func (x *AcknowledgePushEntriesRequest) Reset() {
 	*x = AcknowledgePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5129,7 +5419,7 @@ func (x *AcknowledgePushEntriesRequest) String() string {
 func (*AcknowledgePushEntriesRequest) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5142,7 +5432,7 @@ func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AcknowledgePushEntriesRequest) GetResults() []*PushResult {
@@ -5172,7 +5462,7 @@ type AcknowledgePushEntriesResponse struct {
 
 func (x *AcknowledgePushEntriesResponse) Reset() {
 	*x = AcknowledgePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5184,7 +5474,7 @@ func (x *AcknowledgePushEntriesResponse) String() string {
 func (*AcknowledgePushEntriesResponse) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5197,7 +5487,7 @@ func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AcknowledgePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -5240,7 +5530,7 @@ type Media struct {
 
 func (x *Media) Reset() {
 	*x = Media{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5252,7 +5542,7 @@ func (x *Media) String() string {
 func (*Media) ProtoMessage() {}
 
 func (x *Media) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5265,7 +5555,7 @@ func (x *Media) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Media.ProtoReflect.Descriptor instead.
 func (*Media) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Media) GetUserId() string {
@@ -5332,7 +5622,7 @@ type DeleteMediaRequest struct {
 
 func (x *DeleteMediaRequest) Reset() {
 	*x = DeleteMediaRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5344,7 +5634,7 @@ func (x *DeleteMediaRequest) String() string {
 func (*DeleteMediaRequest) ProtoMessage() {}
 
 func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5357,7 +5647,7 @@ func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteMediaRequest) GetUserId() string {
@@ -5394,7 +5684,7 @@ type DeleteMediaResponse struct {
 
 func (x *DeleteMediaResponse) Reset() {
 	*x = DeleteMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5696,7 @@ func (x *DeleteMediaResponse) String() string {
 func (*DeleteMediaResponse) ProtoMessage() {}
 
 func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5709,7 @@ func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteMediaResponse) GetHeader() *ResponseHeader {
@@ -5464,7 +5754,7 @@ type ReserveMediaCommand struct {
 
 func (x *ReserveMediaCommand) Reset() {
 	*x = ReserveMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5476,7 +5766,7 @@ func (x *ReserveMediaCommand) String() string {
 func (*ReserveMediaCommand) ProtoMessage() {}
 
 func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5489,7 +5779,7 @@ func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaCommand.ProtoReflect.Descriptor instead.
 func (*ReserveMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReserveMediaCommand) GetUserId() string {
@@ -5566,7 +5856,7 @@ type ReserveMediaResponse struct {
 
 func (x *ReserveMediaResponse) Reset() {
 	*x = ReserveMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5578,7 +5868,7 @@ func (x *ReserveMediaResponse) String() string {
 func (*ReserveMediaResponse) ProtoMessage() {}
 
 func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5591,7 +5881,7 @@ func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaResponse.ProtoReflect.Descriptor instead.
 func (*ReserveMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReserveMediaResponse) GetMedia() *Media {
@@ -5623,7 +5913,7 @@ type UpdateUploadCommand struct {
 
 func (x *UpdateUploadCommand) Reset() {
 	*x = UpdateUploadCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5635,7 +5925,7 @@ func (x *UpdateUploadCommand) String() string {
 func (*UpdateUploadCommand) ProtoMessage() {}
 
 func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5648,7 +5938,7 @@ func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadCommand.ProtoReflect.Descriptor instead.
 func (*UpdateUploadCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UpdateUploadCommand) GetUserId() string {
@@ -5704,7 +5994,7 @@ type UpdateUploadResponse struct {
 
 func (x *UpdateUploadResponse) Reset() {
 	*x = UpdateUploadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +6006,7 @@ func (x *UpdateUploadResponse) String() string {
 func (*UpdateUploadResponse) ProtoMessage() {}
 
 func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +6019,7 @@ func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadResponse.ProtoReflect.Descriptor instead.
 func (*UpdateUploadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UpdateUploadResponse) GetMedia() *Media {
@@ -5754,7 +6044,7 @@ type BindMediaStoreCommand struct {
 
 func (x *BindMediaStoreCommand) Reset() {
 	*x = BindMediaStoreCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5766,7 +6056,7 @@ func (x *BindMediaStoreCommand) String() string {
 func (*BindMediaStoreCommand) ProtoMessage() {}
 
 func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5779,7 +6069,7 @@ func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreCommand.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BindMediaStoreCommand) GetStoreId() []byte {
@@ -5812,7 +6102,7 @@ type BindMediaStoreResponse struct {
 
 func (x *BindMediaStoreResponse) Reset() {
 	*x = BindMediaStoreResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5824,7 +6114,7 @@ func (x *BindMediaStoreResponse) String() string {
 func (*BindMediaStoreResponse) ProtoMessage() {}
 
 func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5837,7 +6127,7 @@ func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreResponse.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66}
 }
 
 // Internal: removes objects from the garbage list after their deletion from the store.
@@ -5851,7 +6141,7 @@ type ForgetMediaCommand struct {
 
 func (x *ForgetMediaCommand) Reset() {
 	*x = ForgetMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5863,7 +6153,7 @@ func (x *ForgetMediaCommand) String() string {
 func (*ForgetMediaCommand) ProtoMessage() {}
 
 func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5876,7 +6166,7 @@ func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaCommand.ProtoReflect.Descriptor instead.
 func (*ForgetMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{65}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ForgetMediaCommand) GetEntries() [][]byte {
@@ -5895,7 +6185,7 @@ type ForgetMediaResponse struct {
 
 func (x *ForgetMediaResponse) Reset() {
 	*x = ForgetMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5907,7 +6197,7 @@ func (x *ForgetMediaResponse) String() string {
 func (*ForgetMediaResponse) ProtoMessage() {}
 
 func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5920,7 +6210,7 @@ func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68}
 }
 
 // Tells a device to read history again.
@@ -5942,7 +6232,7 @@ type MessageEvent_Synchronize struct {
 
 func (x *MessageEvent_Synchronize) Reset() {
 	*x = MessageEvent_Synchronize{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5954,7 +6244,7 @@ func (x *MessageEvent_Synchronize) String() string {
 func (*MessageEvent_Synchronize) ProtoMessage() {}
 
 func (x *MessageEvent_Synchronize) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6033,7 +6323,7 @@ type MessageEvent_GroupUpdate struct {
 
 func (x *MessageEvent_GroupUpdate) Reset() {
 	*x = MessageEvent_GroupUpdate{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6045,7 +6335,7 @@ func (x *MessageEvent_GroupUpdate) String() string {
 func (*MessageEvent_GroupUpdate) ProtoMessage() {}
 
 func (x *MessageEvent_GroupUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6376,7 @@ type MessageEvent_Cleared struct {
 
 func (x *MessageEvent_Cleared) Reset() {
 	*x = MessageEvent_Cleared{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6098,7 +6388,7 @@ func (x *MessageEvent_Cleared) String() string {
 func (*MessageEvent_Cleared) ProtoMessage() {}
 
 func (x *MessageEvent_Cleared) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6134,7 +6424,7 @@ type MessageEvent_Target struct {
 
 func (x *MessageEvent_Target) Reset() {
 	*x = MessageEvent_Target{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +6436,7 @@ func (x *MessageEvent_Target) String() string {
 func (*MessageEvent_Target) ProtoMessage() {}
 
 func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6187,7 +6477,7 @@ type MessageEvent_Read struct {
 
 func (x *MessageEvent_Read) Reset() {
 	*x = MessageEvent_Read{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6199,7 +6489,7 @@ func (x *MessageEvent_Read) String() string {
 func (*MessageEvent_Read) ProtoMessage() {}
 
 func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6239,7 +6529,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6251,7 +6541,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,7 +6601,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6323,7 +6613,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6336,7 +6626,7 @@ func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchSendMessagesResponse_Result.ProtoReflect.Descriptor instead.
 func (*BatchSendMessagesResponse_Result) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{10, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{12, 0}
 }
 
 func (x *BatchSendMessagesResponse_Result) GetResult() isBatchSendMessagesResponse_Result_Result {
@@ -6405,7 +6695,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6417,7 +6707,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6430,7 +6720,7 @@ func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand_Attach.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand_Attach) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 0}
 }
 
 func (x *ReceiveCommand_Attach) GetAttachmentId() uint64 {
@@ -6492,7 +6782,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6504,7 +6794,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6517,7 +6807,7 @@ func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand_Acknowledge.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand_Acknowledge) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17, 1}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 1}
 }
 
 func (x *ReceiveCommand_Acknowledge) GetAttachmentId() uint64 {
@@ -6559,7 +6849,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6571,7 +6861,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6584,7 +6874,7 @@ func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveCommand_Detach.ProtoReflect.Descriptor instead.
 func (*ReceiveCommand_Detach) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{17, 2}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{19, 2}
 }
 
 func (x *ReceiveCommand_Detach) GetAttachmentId() uint64 {
@@ -6613,7 +6903,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6625,7 +6915,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6638,7 +6928,7 @@ func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_Attached.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_Attached) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22, 0}
 }
 
 func (x *ReceiveEvent_Attached) GetAckFloor() uint64 {
@@ -6682,7 +6972,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6694,7 +6984,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6707,7 +6997,7 @@ func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_AckConfirmed.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_AckConfirmed) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 1}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22, 1}
 }
 
 func (x *ReceiveEvent_AckConfirmed) GetAckFloor() uint64 {
@@ -6734,7 +7024,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6746,7 +7036,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +7049,7 @@ func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_QueueEmpty.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_QueueEmpty) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 2}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22, 2}
 }
 
 // Reports an invalid command, which had no effect. The stream and its attachments stay open. The
@@ -6778,7 +7068,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6790,7 +7080,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6803,7 +7093,7 @@ func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_CommandRefused.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_CommandRefused) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 3}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22, 3}
 }
 
 func (x *ReceiveEvent_CommandRefused) GetCode() int32 {
@@ -6847,7 +7137,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6859,7 +7149,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6872,7 +7162,7 @@ func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveEvent_Closed.ProtoReflect.Descriptor instead.
 func (*ReceiveEvent_Closed) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{20, 4}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{22, 4}
 }
 
 func (x *ReceiveEvent_Closed) GetCode() int32 {
@@ -6918,14 +7208,19 @@ type PushEntry_Alert struct {
 	// ID of the group, or empty for a direct message.
 	GroupId string `protobuf:"bytes,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// Type of the message content.
-	ContentType   ContentType `protobuf:"varint,3,opt,name=content_type,json=contentType,proto3,enum=kvraft.v1.ContentType" json:"content_type,omitempty"`
+	ContentType ContentType `protobuf:"varint,3,opt,name=content_type,json=contentType,proto3,enum=kvraft.v1.ContentType" json:"content_type,omitempty"`
+	// ID of the message. It, the sender and the content type are unset for a group message that the
+	// device's queue had no room for, if the group is in another cell.
+	MessageId string `protobuf:"bytes,4,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	// Revision of the message.
+	Revision      uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6937,7 +7232,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6950,7 +7245,7 @@ func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry_Alert.ProtoReflect.Descriptor instead.
 func (*PushEntry_Alert) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *PushEntry_Alert) GetSenderId() string {
@@ -6974,11 +7269,25 @@ func (x *PushEntry_Alert) GetContentType() ContentType {
 	return ContentType_CONTENT_TYPE_UNSPECIFIED
 }
 
+func (x *PushEntry_Alert) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
+}
+
+func (x *PushEntry_Alert) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 var File_kvraft_v1_message_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"p\n" +
+	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"p\n" +
 	"\bMediaRef\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x1d\n" +
 	"\n" +
@@ -7047,7 +7356,21 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x14ConversationSettings\x129\n" +
 	"\n" +
 	"mute_until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tmuteUntil\x12B\n" +
-	"\x0fdisappear_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\"_\n" +
+	"\x0fdisappear_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\"\xdc\x02\n" +
+	"!UpdateConversationSettingsRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1f\n" +
+	"\apeer_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01H\x00R\x06peerId\x12\x1b\n" +
+	"\bgroup_id\x18\x03 \x01(\tH\x00R\agroupId\x12;\n" +
+	"\bsettings\x18\x04 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettings\x12;\n" +
+	"\vupdate_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
+	"updateMask\x12!\n" +
+	"\tdevice_id\x18\x06 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x123\n" +
+	"\n" +
+	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestIdB\x0e\n" +
+	"\fconversation\"\x94\x01\n" +
+	"\"UpdateConversationSettingsResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
+	"\bsettings\x18\x02 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettings\"_\n" +
 	"\rDevicePayload\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x18\n" +
@@ -7359,23 +7682,25 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10through_revision\x18\x02 \x01(\x04R\x0fthroughRevision\"=\n" +
 	"\tPushToken\x12\x1a\n" +
 	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xac\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xda\x01\n" +
 	"\x13SetPushTokenRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
 	"\x05token\x18\x03 \x01(\v2\x14.kvraft.v1.PushTokenR\x05token\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"I\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
+	"\x04kind\x18\x05 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\"I\n" +
 	"\x14SetPushTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\x83\x01\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xb1\x01\n" +
 	"\x16DeletePushTokenRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"f\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
+	"\x04kind\x18\x04 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\"f\n" +
 	"\x17DeletePushTokenResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xc4\x03\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xd8\x04\n" +
 	"\tPushEntry\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
@@ -7385,11 +7710,18 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12;\n" +
 	"\vcreate_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x120\n" +
-	"\x05alert\x18\b \x01(\v2\x1a.kvraft.v1.PushEntry.AlertR\x05alert\x1az\n" +
+	"\x05alert\x18\b \x01(\v2\x1a.kvraft.v1.PushEntry.AlertR\x05alert\x12!\n" +
+	"\funread_count\x18\t \x01(\x04R\vunreadCount\x123\n" +
+	"\n" +
+	"voip_token\x18\n" +
+	" \x01(\v2\x14.kvraft.v1.PushTokenR\tvoipToken\x1a\xb5\x01\n" +
 	"\x05Alert\x12\x1b\n" +
 	"\tsender_id\x18\x01 \x01(\tR\bsenderId\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\tR\agroupId\x129\n" +
-	"\fcontent_type\x18\x03 \x01(\x0e2\x16.kvraft.v1.ContentTypeR\vcontentType\"\xe0\x01\n" +
+	"\fcontent_type\x18\x03 \x01(\x0e2\x16.kvraft.v1.ContentTypeR\vcontentType\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\x04 \x01(\tR\tmessageId\x12\x1a\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\"\xe0\x01\n" +
 	"\x17LeasePushEntriesRequest\x12\x1f\n" +
 	"\vmax_entries\x18\x01 \x01(\rR\n" +
 	"maxEntries\x12@\n" +
@@ -7399,7 +7731,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"}\n" +
 	"\x18LeasePushEntriesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
-	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xd7\x01\n" +
+	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\x90\x02\n" +
 	"\n" +
 	"PushResult\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -7407,7 +7739,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0elease_revision\x18\x03 \x01(\x04R\rleaseRevision\x120\n" +
 	"\aoutcome\x18\x04 \x01(\x0e2\x16.kvraft.v1.PushOutcomeR\aoutcome\x12:\n" +
 	"\vretry_delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryDelay\"\x85\x01\n" +
+	"retryDelay\x127\n" +
+	"\n" +
+	"token_kind\x18\x06 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\ttokenKind\"\x85\x01\n" +
 	"\x1dAcknowledgePushEntriesRequest\x12/\n" +
 	"\aresults\x18\x01 \x03(\v2\x15.kvraft.v1.PushResultR\aresults\x123\n" +
 	"\n" +
@@ -7507,7 +7841,11 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x14SEND_OUTCOME_BLOCKED\x10\x03\x12\x1c\n" +
 	"\x18SEND_OUTCOME_HANDED_OVER\x10\x04\x12\x1b\n" +
 	"\x17SEND_OUTCOME_NOT_ONLINE\x10\x05\x12\x1e\n" +
-	"\x1aSEND_OUTCOME_NO_RECIPIENTS\x10\x06*z\n" +
+	"\x1aSEND_OUTCOME_NO_RECIPIENTS\x10\x06*e\n" +
+	"\rPushTokenKind\x12\x1f\n" +
+	"\x1bPUSH_TOKEN_KIND_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15PUSH_TOKEN_KIND_ALERT\x10\x01\x12\x18\n" +
+	"\x14PUSH_TOKEN_KIND_VOIP\x10\x02*z\n" +
 	"\vPushOutcome\x12\x1c\n" +
 	"\x18PUSH_OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11PUSH_OUTCOME_SENT\x10\x01\x12\x16\n" +
@@ -7557,252 +7895,265 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_message_proto_rawDescData
 }
 
-var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_kvraft_v1_message_proto_goTypes = []any{
-	(ContentType)(0),                         // 0: kvraft.v1.ContentType
-	(MembershipChange)(0),                    // 1: kvraft.v1.MembershipChange
-	(SendView)(0),                            // 2: kvraft.v1.SendView
-	(SendOutcome)(0),                         // 3: kvraft.v1.SendOutcome
-	(PushOutcome)(0),                         // 4: kvraft.v1.PushOutcome
-	(MessageEvent_Membership_GroupRole)(0),   // 5: kvraft.v1.MessageEvent.Membership.GroupRole
-	(UpdateUploadCommand_Step)(0),            // 6: kvraft.v1.UpdateUploadCommand.Step
-	(*MediaRef)(nil),                         // 7: kvraft.v1.MediaRef
-	(*Message)(nil),                          // 8: kvraft.v1.Message
-	(*MessageEvent)(nil),                     // 9: kvraft.v1.MessageEvent
-	(*ConversationSettings)(nil),             // 10: kvraft.v1.ConversationSettings
-	(*DevicePayload)(nil),                    // 11: kvraft.v1.DevicePayload
-	(*Receipt)(nil),                          // 12: kvraft.v1.Receipt
-	(*DeviceResult)(nil),                     // 13: kvraft.v1.DeviceResult
-	(*SendMessageRequest)(nil),               // 14: kvraft.v1.SendMessageRequest
-	(*SendMessageResponse)(nil),              // 15: kvraft.v1.SendMessageResponse
-	(*BatchSendMessagesRequest)(nil),         // 16: kvraft.v1.BatchSendMessagesRequest
-	(*BatchSendMessagesResponse)(nil),        // 17: kvraft.v1.BatchSendMessagesResponse
-	(*SendError)(nil),                        // 18: kvraft.v1.SendError
-	(*EditMessageRequest)(nil),               // 19: kvraft.v1.EditMessageRequest
-	(*EditMessageResponse)(nil),              // 20: kvraft.v1.EditMessageResponse
-	(*DeleteMessageRequest)(nil),             // 21: kvraft.v1.DeleteMessageRequest
-	(*DeleteMessageResponse)(nil),            // 22: kvraft.v1.DeleteMessageResponse
-	(*ReceiveMessagesRequest)(nil),           // 23: kvraft.v1.ReceiveMessagesRequest
-	(*ReceiveCommand)(nil),                   // 24: kvraft.v1.ReceiveCommand
-	(*Nack)(nil),                             // 25: kvraft.v1.Nack
-	(*ReceiveMessagesResponse)(nil),          // 26: kvraft.v1.ReceiveMessagesResponse
-	(*ReceiveEvent)(nil),                     // 27: kvraft.v1.ReceiveEvent
-	(*Delivery)(nil),                         // 28: kvraft.v1.Delivery
-	(*Unread)(nil),                           // 29: kvraft.v1.Unread
-	(*PullMessagesRequest)(nil),              // 30: kvraft.v1.PullMessagesRequest
-	(*PullMessagesResponse)(nil),             // 31: kvraft.v1.PullMessagesResponse
-	(*AcknowledgeMessagesRequest)(nil),       // 32: kvraft.v1.AcknowledgeMessagesRequest
-	(*AcknowledgeMessagesResponse)(nil),      // 33: kvraft.v1.AcknowledgeMessagesResponse
-	(*Queue)(nil),                            // 34: kvraft.v1.Queue
-	(*GetQueueRequest)(nil),                  // 35: kvraft.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),                 // 36: kvraft.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),                // 37: kvraft.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),               // 38: kvraft.v1.ListQueuesResponse
-	(*PurgeQueueRequest)(nil),                // 39: kvraft.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),               // 40: kvraft.v1.PurgeQueueResponse
-	(*DeadLetter)(nil),                       // 41: kvraft.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),           // 42: kvraft.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),          // 43: kvraft.v1.ListDeadLettersResponse
-	(*RedriveDeadLettersRequest)(nil),        // 44: kvraft.v1.RedriveDeadLettersRequest
-	(*RedriveDeadLettersResponse)(nil),       // 45: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersRequest)(nil),         // 46: kvraft.v1.DeleteDeadLettersRequest
-	(*DeleteDeadLettersResponse)(nil),        // 47: kvraft.v1.DeleteDeadLettersResponse
-	(*MarkReadRequest)(nil),                  // 48: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),                 // 49: kvraft.v1.MarkReadResponse
-	(*ClearConversationRequest)(nil),         // 50: kvraft.v1.ClearConversationRequest
-	(*ClearConversationResponse)(nil),        // 51: kvraft.v1.ClearConversationResponse
-	(*PushToken)(nil),                        // 52: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),              // 53: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),             // 54: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),           // 55: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),          // 56: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                        // 57: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),          // 58: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),         // 59: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                       // 60: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),    // 61: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),   // 62: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                            // 63: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),               // 64: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),              // 65: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),              // 66: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),             // 67: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),              // 68: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),             // 69: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),            // 70: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),           // 71: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),               // 72: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),              // 73: kvraft.v1.ForgetMediaResponse
-	(*MessageEvent_Synchronize)(nil),         // 74: kvraft.v1.MessageEvent.Synchronize
-	(*MessageEvent_GroupUpdate)(nil),         // 75: kvraft.v1.MessageEvent.GroupUpdate
-	(*MessageEvent_Cleared)(nil),             // 76: kvraft.v1.MessageEvent.Cleared
-	(*MessageEvent_Target)(nil),              // 77: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                // 78: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Membership)(nil),          // 79: kvraft.v1.MessageEvent.Membership
-	(*BatchSendMessagesResponse_Result)(nil), // 80: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                      // 81: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),            // 82: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),       // 83: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),            // 84: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),            // 85: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),        // 86: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),          // 87: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),      // 88: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),              // 89: kvraft.v1.ReceiveEvent.Closed
-	(*PushEntry_Alert)(nil),                  // 90: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),            // 91: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 92: google.protobuf.Duration
-	(*RequestId)(nil),                        // 93: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                   // 94: kvraft.v1.ResponseHeader
-	(Consistency)(0),                         // 95: kvraft.v1.Consistency
+	(ContentType)(0),                           // 0: kvraft.v1.ContentType
+	(MembershipChange)(0),                      // 1: kvraft.v1.MembershipChange
+	(SendView)(0),                              // 2: kvraft.v1.SendView
+	(SendOutcome)(0),                           // 3: kvraft.v1.SendOutcome
+	(PushTokenKind)(0),                         // 4: kvraft.v1.PushTokenKind
+	(PushOutcome)(0),                           // 5: kvraft.v1.PushOutcome
+	(MessageEvent_Membership_GroupRole)(0),     // 6: kvraft.v1.MessageEvent.Membership.GroupRole
+	(UpdateUploadCommand_Step)(0),              // 7: kvraft.v1.UpdateUploadCommand.Step
+	(*MediaRef)(nil),                           // 8: kvraft.v1.MediaRef
+	(*Message)(nil),                            // 9: kvraft.v1.Message
+	(*MessageEvent)(nil),                       // 10: kvraft.v1.MessageEvent
+	(*ConversationSettings)(nil),               // 11: kvraft.v1.ConversationSettings
+	(*UpdateConversationSettingsRequest)(nil),  // 12: kvraft.v1.UpdateConversationSettingsRequest
+	(*UpdateConversationSettingsResponse)(nil), // 13: kvraft.v1.UpdateConversationSettingsResponse
+	(*DevicePayload)(nil),                      // 14: kvraft.v1.DevicePayload
+	(*Receipt)(nil),                            // 15: kvraft.v1.Receipt
+	(*DeviceResult)(nil),                       // 16: kvraft.v1.DeviceResult
+	(*SendMessageRequest)(nil),                 // 17: kvraft.v1.SendMessageRequest
+	(*SendMessageResponse)(nil),                // 18: kvraft.v1.SendMessageResponse
+	(*BatchSendMessagesRequest)(nil),           // 19: kvraft.v1.BatchSendMessagesRequest
+	(*BatchSendMessagesResponse)(nil),          // 20: kvraft.v1.BatchSendMessagesResponse
+	(*SendError)(nil),                          // 21: kvraft.v1.SendError
+	(*EditMessageRequest)(nil),                 // 22: kvraft.v1.EditMessageRequest
+	(*EditMessageResponse)(nil),                // 23: kvraft.v1.EditMessageResponse
+	(*DeleteMessageRequest)(nil),               // 24: kvraft.v1.DeleteMessageRequest
+	(*DeleteMessageResponse)(nil),              // 25: kvraft.v1.DeleteMessageResponse
+	(*ReceiveMessagesRequest)(nil),             // 26: kvraft.v1.ReceiveMessagesRequest
+	(*ReceiveCommand)(nil),                     // 27: kvraft.v1.ReceiveCommand
+	(*Nack)(nil),                               // 28: kvraft.v1.Nack
+	(*ReceiveMessagesResponse)(nil),            // 29: kvraft.v1.ReceiveMessagesResponse
+	(*ReceiveEvent)(nil),                       // 30: kvraft.v1.ReceiveEvent
+	(*Delivery)(nil),                           // 31: kvraft.v1.Delivery
+	(*Unread)(nil),                             // 32: kvraft.v1.Unread
+	(*PullMessagesRequest)(nil),                // 33: kvraft.v1.PullMessagesRequest
+	(*PullMessagesResponse)(nil),               // 34: kvraft.v1.PullMessagesResponse
+	(*AcknowledgeMessagesRequest)(nil),         // 35: kvraft.v1.AcknowledgeMessagesRequest
+	(*AcknowledgeMessagesResponse)(nil),        // 36: kvraft.v1.AcknowledgeMessagesResponse
+	(*Queue)(nil),                              // 37: kvraft.v1.Queue
+	(*GetQueueRequest)(nil),                    // 38: kvraft.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),                   // 39: kvraft.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),                  // 40: kvraft.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),                 // 41: kvraft.v1.ListQueuesResponse
+	(*PurgeQueueRequest)(nil),                  // 42: kvraft.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),                 // 43: kvraft.v1.PurgeQueueResponse
+	(*DeadLetter)(nil),                         // 44: kvraft.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),             // 45: kvraft.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),            // 46: kvraft.v1.ListDeadLettersResponse
+	(*RedriveDeadLettersRequest)(nil),          // 47: kvraft.v1.RedriveDeadLettersRequest
+	(*RedriveDeadLettersResponse)(nil),         // 48: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersRequest)(nil),           // 49: kvraft.v1.DeleteDeadLettersRequest
+	(*DeleteDeadLettersResponse)(nil),          // 50: kvraft.v1.DeleteDeadLettersResponse
+	(*MarkReadRequest)(nil),                    // 51: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),                   // 52: kvraft.v1.MarkReadResponse
+	(*ClearConversationRequest)(nil),           // 53: kvraft.v1.ClearConversationRequest
+	(*ClearConversationResponse)(nil),          // 54: kvraft.v1.ClearConversationResponse
+	(*PushToken)(nil),                          // 55: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),                // 56: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),               // 57: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),             // 58: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),            // 59: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                          // 60: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),            // 61: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),           // 62: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                         // 63: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),      // 64: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),     // 65: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                              // 66: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),                 // 67: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),                // 68: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),                // 69: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),               // 70: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),                // 71: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),               // 72: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),              // 73: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),             // 74: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),                 // 75: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),                // 76: kvraft.v1.ForgetMediaResponse
+	(*MessageEvent_Synchronize)(nil),           // 77: kvraft.v1.MessageEvent.Synchronize
+	(*MessageEvent_GroupUpdate)(nil),           // 78: kvraft.v1.MessageEvent.GroupUpdate
+	(*MessageEvent_Cleared)(nil),               // 79: kvraft.v1.MessageEvent.Cleared
+	(*MessageEvent_Target)(nil),                // 80: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                  // 81: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Membership)(nil),            // 82: kvraft.v1.MessageEvent.Membership
+	(*BatchSendMessagesResponse_Result)(nil),   // 83: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                        // 84: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),              // 85: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),         // 86: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),              // 87: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),              // 88: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),          // 89: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),            // 90: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),        // 91: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),                // 92: kvraft.v1.ReceiveEvent.Closed
+	(*PushEntry_Alert)(nil),                    // 93: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),              // 94: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),                // 95: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),              // 96: google.protobuf.FieldMask
+	(*RequestId)(nil),                          // 97: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                     // 98: kvraft.v1.ResponseHeader
+	(Consistency)(0),                           // 99: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
-	7,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	91,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
-	9,   // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	91,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	91,  // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
-	77,  // 6: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	77,  // 7: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	78,  // 8: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	79,  // 9: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	74,  // 10: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
-	75,  // 11: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
-	10,  // 12: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
-	76,  // 13: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
-	91,  // 14: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
-	92,  // 15: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
-	91,  // 16: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
-	8,   // 17: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	91,  // 18: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	92,  // 19: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	91,  // 20: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
-	2,   // 21: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	93,  // 22: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	11,  // 23: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	94,  // 24: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	91,  // 25: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
-	3,   // 26: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
-	13,  // 27: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
-	14,  // 28: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	93,  // 29: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 30: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	80,  // 31: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	81,  // 32: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
-	11,  // 33: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	93,  // 34: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 35: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	91,  // 36: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	93,  // 37: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 38: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24,  // 39: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	82,  // 40: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	83,  // 41: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	84,  // 42: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	92,  // 43: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
-	27,  // 44: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	85,  // 45: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
-	28,  // 46: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	86,  // 47: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	87,  // 48: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	89,  // 49: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	88,  // 50: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
-	8,   // 51: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	91,  // 52: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	91,  // 53: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	29,  // 54: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	92,  // 55: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	94,  // 56: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28,  // 57: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	25,  // 58: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	93,  // 59: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 60: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	95,  // 61: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	94,  // 62: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34,  // 63: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	95,  // 64: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	94,  // 65: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34,  // 66: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	93,  // 67: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 68: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	8,   // 69: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	91,  // 70: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	95,  // 71: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	94,  // 72: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41,  // 73: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	93,  // 74: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 75: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	93,  // 76: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 77: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	93,  // 78: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 79: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	93,  // 80: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 81: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	52,  // 82: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	93,  // 83: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 84: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	93,  // 85: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 86: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	52,  // 87: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	91,  // 88: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	90,  // 89: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	92,  // 90: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	92,  // 91: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	93,  // 92: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 93: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	57,  // 94: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	4,   // 95: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	92,  // 96: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	60,  // 97: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	93,  // 98: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 99: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	7,   // 100: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	91,  // 101: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	91,  // 102: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	93,  // 103: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	94,  // 104: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	63,  // 105: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	6,   // 106: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	63,  // 107: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	1,   // 108: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	5,   // 109: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	15,  // 110: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	18,  // 111: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	25,  // 112: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 113: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	14,  // 114: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	16,  // 115: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	19,  // 116: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	21,  // 117: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	23,  // 118: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	30,  // 119: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	32,  // 120: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	35,  // 121: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	37,  // 122: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	39,  // 123: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	42,  // 124: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	44,  // 125: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	46,  // 126: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	15,  // 127: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	17,  // 128: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	20,  // 129: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	22,  // 130: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	26,  // 131: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	31,  // 132: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	33,  // 133: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	36,  // 134: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	38,  // 135: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	40,  // 136: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	43,  // 137: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	45,  // 138: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	47,  // 139: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	127, // [127:140] is the sub-list for method output_type
-	114, // [114:127] is the sub-list for method input_type
-	114, // [114:114] is the sub-list for extension type_name
-	114, // [114:114] is the sub-list for extension extendee
-	0,   // [0:114] is the sub-list for field type_name
+	8,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
+	94,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	10,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
+	94,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	94,  // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	80,  // 6: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	80,  // 7: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	81,  // 8: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	82,  // 9: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	77,  // 10: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	78,  // 11: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	11,  // 12: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
+	79,  // 13: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	94,  // 14: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	95,  // 15: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	11,  // 16: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
+	96,  // 17: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	97,  // 18: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 19: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	11,  // 20: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
+	94,  // 21: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	9,   // 22: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
+	94,  // 23: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	95,  // 24: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	94,  // 25: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	2,   // 26: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
+	97,  // 27: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	14,  // 28: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	98,  // 29: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	94,  // 30: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	3,   // 31: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
+	16,  // 32: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
+	17,  // 33: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
+	97,  // 34: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 35: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	83,  // 36: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	84,  // 37: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	14,  // 38: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	97,  // 39: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 40: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	94,  // 41: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	97,  // 42: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 43: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27,  // 44: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
+	85,  // 45: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	86,  // 46: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	87,  // 47: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	95,  // 48: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	30,  // 49: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
+	88,  // 50: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	31,  // 51: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
+	89,  // 52: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	90,  // 53: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	92,  // 54: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	91,  // 55: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	9,   // 56: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
+	94,  // 57: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	94,  // 58: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	32,  // 59: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
+	95,  // 60: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	98,  // 61: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	31,  // 62: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	28,  // 63: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	97,  // 64: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 65: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	99,  // 66: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	98,  // 67: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37,  // 68: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	99,  // 69: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	98,  // 70: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37,  // 71: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	97,  // 72: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 73: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,   // 74: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	94,  // 75: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	99,  // 76: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	98,  // 77: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	44,  // 78: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	97,  // 79: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 80: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	97,  // 81: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 82: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	97,  // 83: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 84: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	97,  // 85: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 86: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	55,  // 87: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	97,  // 88: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 89: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	98,  // 90: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	97,  // 91: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 92: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	98,  // 93: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	55,  // 94: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	94,  // 95: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	93,  // 96: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	55,  // 97: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
+	95,  // 98: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	95,  // 99: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	97,  // 100: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 101: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	60,  // 102: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	5,   // 103: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	95,  // 104: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	4,   // 105: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
+	63,  // 106: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	97,  // 107: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 108: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	8,   // 109: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	94,  // 110: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	94,  // 111: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	97,  // 112: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	98,  // 113: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	66,  // 114: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	7,   // 115: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	66,  // 116: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	1,   // 117: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	6,   // 118: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	18,  // 119: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	21,  // 120: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	28,  // 121: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	0,   // 122: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	17,  // 123: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	19,  // 124: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	22,  // 125: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	24,  // 126: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	26,  // 127: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	33,  // 128: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	35,  // 129: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	38,  // 130: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	40,  // 131: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	42,  // 132: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	45,  // 133: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	47,  // 134: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	49,  // 135: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	18,  // 136: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	20,  // 137: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	23,  // 138: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	25,  // 139: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	29,  // 140: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	34,  // 141: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	36,  // 142: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	39,  // 143: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	41,  // 144: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	43,  // 145: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	46,  // 146: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	48,  // 147: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	50,  // 148: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	136, // [136:149] is the sub-list for method output_type
+	123, // [123:136] is the sub-list for method input_type
+	123, // [123:123] is the sub-list for extension type_name
+	123, // [123:123] is the sub-list for extension extendee
+	0,   // [0:123] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -7826,24 +8177,28 @@ func file_kvraft_v1_message_proto_init() {
 		(*MessageEvent_Settings)(nil),
 		(*MessageEvent_Cleared_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[7].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[4].OneofWrappers = []any{
+		(*UpdateConversationSettingsRequest_PeerId)(nil),
+		(*UpdateConversationSettingsRequest_GroupId)(nil),
+	}
+	file_kvraft_v1_message_proto_msgTypes[9].OneofWrappers = []any{
 		(*SendMessageRequest_ExpireTime)(nil),
 		(*SendMessageRequest_Ttl)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[12].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[14].OneofWrappers = []any{
 		(*EditMessageRequest_UserId)(nil),
 		(*EditMessageRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[14].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[16].OneofWrappers = []any{
 		(*DeleteMessageRequest_UserId)(nil),
 		(*DeleteMessageRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[17].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[19].OneofWrappers = []any{
 		(*ReceiveCommand_Attach_)(nil),
 		(*ReceiveCommand_Acknowledge_)(nil),
 		(*ReceiveCommand_Detach_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[20].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[22].OneofWrappers = []any{
 		(*ReceiveEvent_Attached_)(nil),
 		(*ReceiveEvent_Delivery)(nil),
 		(*ReceiveEvent_AckConfirmed_)(nil),
@@ -7851,19 +8206,19 @@ func file_kvraft_v1_message_proto_init() {
 		(*ReceiveEvent_Closed_)(nil),
 		(*ReceiveEvent_CommandRefused_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[41].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[43].OneofWrappers = []any{
 		(*MarkReadRequest_PeerId)(nil),
 		(*MarkReadRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[43].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[45].OneofWrappers = []any{
 		(*ClearConversationRequest_PeerId)(nil),
 		(*ClearConversationRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[67].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[69].OneofWrappers = []any{
 		(*MessageEvent_Synchronize_PeerId)(nil),
 		(*MessageEvent_Synchronize_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[73].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[75].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -7872,8 +8227,8 @@ func file_kvraft_v1_message_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
-			NumEnums:      7,
-			NumMessages:   84,
+			NumEnums:      8,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -16,6 +16,7 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -27,6 +28,124 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
+
+// The state of a device in the push feed.
+type PushState int32
+
+const (
+	// Returned only by earlier versions.
+	PushState_PUSH_STATE_UNSPECIFIED PushState = 0
+	// The device has a session, so it is not notified.
+	PushState_PUSH_STATE_ONLINE PushState = 1
+	// The device is offline, and has no new messages.
+	PushState_PUSH_STATE_IDLE PushState = 2
+	// Its entry waits for a worker.
+	PushState_PUSH_STATE_WAITING PushState = 3
+	// A worker has leased its entry.
+	PushState_PUSH_STATE_LEASED PushState = 4
+	// Its entry waits for a retry.
+	PushState_PUSH_STATE_DELAYED PushState = 5
+)
+
+// Enum value maps for PushState.
+var (
+	PushState_name = map[int32]string{
+		0: "PUSH_STATE_UNSPECIFIED",
+		1: "PUSH_STATE_ONLINE",
+		2: "PUSH_STATE_IDLE",
+		3: "PUSH_STATE_WAITING",
+		4: "PUSH_STATE_LEASED",
+		5: "PUSH_STATE_DELAYED",
+	}
+	PushState_value = map[string]int32{
+		"PUSH_STATE_UNSPECIFIED": 0,
+		"PUSH_STATE_ONLINE":      1,
+		"PUSH_STATE_IDLE":        2,
+		"PUSH_STATE_WAITING":     3,
+		"PUSH_STATE_LEASED":      4,
+		"PUSH_STATE_DELAYED":     5,
+	}
+)
+
+func (x PushState) Enum() *PushState {
+	p := new(PushState)
+	*p = x
+	return p
+}
+
+func (x PushState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PushState) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_push_proto_enumTypes[0].Descriptor()
+}
+
+func (PushState) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_push_proto_enumTypes[0]
+}
+
+func (x PushState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PushState.Descriptor instead.
+func (PushState) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{0}
+}
+
+// Why the server deleted a push token.
+type PushTokenLoss int32
+
+const (
+	// Never returned.
+	PushTokenLoss_PUSH_TOKEN_LOSS_UNSPECIFIED PushTokenLoss = 0
+	// A worker reported TOKEN_INVALID.
+	PushTokenLoss_PUSH_TOKEN_LOSS_REJECTED PushTokenLoss = 1
+	// Another device registered the same token.
+	PushTokenLoss_PUSH_TOKEN_LOSS_TAKEN_OVER PushTokenLoss = 2
+)
+
+// Enum value maps for PushTokenLoss.
+var (
+	PushTokenLoss_name = map[int32]string{
+		0: "PUSH_TOKEN_LOSS_UNSPECIFIED",
+		1: "PUSH_TOKEN_LOSS_REJECTED",
+		2: "PUSH_TOKEN_LOSS_TAKEN_OVER",
+	}
+	PushTokenLoss_value = map[string]int32{
+		"PUSH_TOKEN_LOSS_UNSPECIFIED": 0,
+		"PUSH_TOKEN_LOSS_REJECTED":    1,
+		"PUSH_TOKEN_LOSS_TAKEN_OVER":  2,
+	}
+)
+
+func (x PushTokenLoss) Enum() *PushTokenLoss {
+	p := new(PushTokenLoss)
+	*p = x
+	return p
+}
+
+func (x PushTokenLoss) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PushTokenLoss) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_push_proto_enumTypes[1].Descriptor()
+}
+
+func (PushTokenLoss) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_push_proto_enumTypes[1]
+}
+
+func (x PushTokenLoss) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PushTokenLoss.Descriptor instead.
+func (PushTokenLoss) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{1}
+}
 
 // Request for ListPushTokens.
 type ListPushTokensRequest struct {
@@ -107,7 +226,9 @@ type ListPushTokensResponse struct {
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// One item for each device with a token, by device ID.
-	Tokens        []*ListPushTokensResponse_DeviceToken `protobuf:"bytes,2,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	Tokens []*ListPushTokensResponse_DeviceToken `protobuf:"bytes,2,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// The tokens that were rejected or taken over, and have not been replaced or deleted since.
+	LostTokens    []*ListPushTokensResponse_LostToken `protobuf:"bytes,3,rep,name=lost_tokens,json=lostTokens,proto3" json:"lost_tokens,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,15 +277,38 @@ func (x *ListPushTokensResponse) GetTokens() []*ListPushTokensResponse_DeviceTok
 	return nil
 }
 
-// The token of one device.
+func (x *ListPushTokensResponse) GetLostTokens() []*ListPushTokensResponse_LostToken {
+	if x != nil {
+		return x.LostTokens
+	}
+	return nil
+}
+
+// The tokens of one device.
 type ListPushTokensResponse_DeviceToken struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,1,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// The token.
+	// The alert token. Unset if the device has only a VoIP token.
 	Token *PushToken `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// Whether the device has an entry in the feed, leased or not.
-	Pending       bool `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`
+	Pending bool `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`
+	// The VoIP token, if the device has one.
+	VoipToken *PushToken `protobuf:"bytes,4,opt,name=voip_token,json=voipToken,proto3" json:"voip_token,omitempty"`
+	// Whether and why the device waits for a notification.
+	State PushState `protobuf:"varint,5,opt,name=state,proto3,enum=kvraft.v1.PushState" json:"state,omitempty"`
+	// How often the current entry has been leased.
+	Attempts uint32 `protobuf:"varint,6,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// Time at which the current entry entered the feed.
+	PendingTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=pending_time,json=pendingTime,proto3" json:"pending_time,omitempty"`
+	// Time at which a leased or delayed entry returns to the feed.
+	ReturnTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=return_time,json=returnTime,proto3" json:"return_time,omitempty"`
+	// Time at which an entry of the device was last leased.
+	LastAttemptTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=last_attempt_time,json=lastAttemptTime,proto3" json:"last_attempt_time,omitempty"`
+	// The outcome of that lease. UNSPECIFIED if the worker has not reported one.
+	LastOutcome PushOutcome `protobuf:"varint,10,opt,name=last_outcome,json=lastOutcome,proto3,enum=kvraft.v1.PushOutcome" json:"last_outcome,omitempty"`
+	// Whether that entry had an alert. It has none if all new messages are read or muted.
+	LastAlerted   bool `protobuf:"varint,11,opt,name=last_alerted,json=lastAlerted,proto3" json:"last_alerted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -220,23 +364,181 @@ func (x *ListPushTokensResponse_DeviceToken) GetPending() bool {
 	return false
 }
 
+func (x *ListPushTokensResponse_DeviceToken) GetVoipToken() *PushToken {
+	if x != nil {
+		return x.VoipToken
+	}
+	return nil
+}
+
+func (x *ListPushTokensResponse_DeviceToken) GetState() PushState {
+	if x != nil {
+		return x.State
+	}
+	return PushState_PUSH_STATE_UNSPECIFIED
+}
+
+func (x *ListPushTokensResponse_DeviceToken) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *ListPushTokensResponse_DeviceToken) GetPendingTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.PendingTime
+	}
+	return nil
+}
+
+func (x *ListPushTokensResponse_DeviceToken) GetReturnTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ReturnTime
+	}
+	return nil
+}
+
+func (x *ListPushTokensResponse_DeviceToken) GetLastAttemptTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastAttemptTime
+	}
+	return nil
+}
+
+func (x *ListPushTokensResponse_DeviceToken) GetLastOutcome() PushOutcome {
+	if x != nil {
+		return x.LastOutcome
+	}
+	return PushOutcome_PUSH_OUTCOME_UNSPECIFIED
+}
+
+func (x *ListPushTokensResponse_DeviceToken) GetLastAlerted() bool {
+	if x != nil {
+		return x.LastAlerted
+	}
+	return false
+}
+
+// A token that the server deleted.
+type ListPushTokensResponse_LostToken struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the device.
+	DeviceId string `protobuf:"bytes,1,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	// Which of the device's tokens it was.
+	Kind PushTokenKind `protobuf:"varint,2,opt,name=kind,proto3,enum=kvraft.v1.PushTokenKind" json:"kind,omitempty"`
+	// Why it was deleted.
+	Reason PushTokenLoss `protobuf:"varint,3,opt,name=reason,proto3,enum=kvraft.v1.PushTokenLoss" json:"reason,omitempty"`
+	// Time at which it was deleted.
+	LoseTime      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=lose_time,json=loseTime,proto3" json:"lose_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListPushTokensResponse_LostToken) Reset() {
+	*x = ListPushTokensResponse_LostToken{}
+	mi := &file_kvraft_v1_push_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListPushTokensResponse_LostToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListPushTokensResponse_LostToken) ProtoMessage() {}
+
+func (x *ListPushTokensResponse_LostToken) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_push_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListPushTokensResponse_LostToken.ProtoReflect.Descriptor instead.
+func (*ListPushTokensResponse_LostToken) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_push_proto_rawDescGZIP(), []int{1, 1}
+}
+
+func (x *ListPushTokensResponse_LostToken) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+func (x *ListPushTokensResponse_LostToken) GetKind() PushTokenKind {
+	if x != nil {
+		return x.Kind
+	}
+	return PushTokenKind_PUSH_TOKEN_KIND_UNSPECIFIED
+}
+
+func (x *ListPushTokensResponse_LostToken) GetReason() PushTokenLoss {
+	if x != nil {
+		return x.Reason
+	}
+	return PushTokenLoss_PUSH_TOKEN_LOSS_UNSPECIFIED
+}
+
+func (x *ListPushTokensResponse_LostToken) GetLoseTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LoseTime
+	}
+	return nil
+}
+
 var File_kvraft_v1_push_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_push_proto_rawDesc = "" +
 	"\n" +
-	"\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xaa\x01\n" +
+	"\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xaa\x01\n" +
 	"\x15ListPushTokensRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +
 	"\vconsistency\x18\x03 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"\x84\x02\n" +
+	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"\xb6\a\n" +
 	"\x16ListPushTokensResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12E\n" +
-	"\x06tokens\x18\x02 \x03(\v2-.kvraft.v1.ListPushTokensResponse.DeviceTokenR\x06tokens\x1ap\n" +
+	"\x06tokens\x18\x02 \x03(\v2-.kvraft.v1.ListPushTokensResponse.DeviceTokenR\x06tokens\x12L\n" +
+	"\vlost_tokens\x18\x03 \x03(\v2+.kvraft.v1.ListPushTokensResponse.LostTokenR\n" +
+	"lostTokens\x1a\x8f\x04\n" +
 	"\vDeviceToken\x12\x1b\n" +
 	"\tdevice_id\x18\x01 \x01(\tR\bdeviceId\x12*\n" +
 	"\x05token\x18\x02 \x01(\v2\x14.kvraft.v1.PushTokenR\x05token\x12\x18\n" +
-	"\apending\x18\x03 \x01(\bR\apending2\xb7\x04\n" +
+	"\apending\x18\x03 \x01(\bR\apending\x123\n" +
+	"\n" +
+	"voip_token\x18\x04 \x01(\v2\x14.kvraft.v1.PushTokenR\tvoipToken\x12*\n" +
+	"\x05state\x18\x05 \x01(\x0e2\x14.kvraft.v1.PushStateR\x05state\x12\x1a\n" +
+	"\battempts\x18\x06 \x01(\rR\battempts\x12=\n" +
+	"\fpending_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\vpendingTime\x12;\n" +
+	"\vreturn_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"returnTime\x12F\n" +
+	"\x11last_attempt_time\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x0flastAttemptTime\x129\n" +
+	"\flast_outcome\x18\n" +
+	" \x01(\x0e2\x16.kvraft.v1.PushOutcomeR\vlastOutcome\x12!\n" +
+	"\flast_alerted\x18\v \x01(\bR\vlastAlerted\x1a\xc1\x01\n" +
+	"\tLostToken\x12\x1b\n" +
+	"\tdevice_id\x18\x01 \x01(\tR\bdeviceId\x12,\n" +
+	"\x04kind\x18\x02 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\x120\n" +
+	"\x06reason\x18\x03 \x01(\x0e2\x18.kvraft.v1.PushTokenLossR\x06reason\x127\n" +
+	"\tlose_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bloseTime*\x9a\x01\n" +
+	"\tPushState\x12\x1a\n" +
+	"\x16PUSH_STATE_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11PUSH_STATE_ONLINE\x10\x01\x12\x13\n" +
+	"\x0fPUSH_STATE_IDLE\x10\x02\x12\x16\n" +
+	"\x12PUSH_STATE_WAITING\x10\x03\x12\x15\n" +
+	"\x11PUSH_STATE_LEASED\x10\x04\x12\x16\n" +
+	"\x12PUSH_STATE_DELAYED\x10\x05*n\n" +
+	"\rPushTokenLoss\x12\x1f\n" +
+	"\x1bPUSH_TOKEN_LOSS_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18PUSH_TOKEN_LOSS_REJECTED\x10\x01\x12\x1e\n" +
+	"\x1aPUSH_TOKEN_LOSS_TAKEN_OVER\x10\x022\xb7\x04\n" +
 	"\vPushService\x12d\n" +
 	"\fSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x02\x12m\n" +
@@ -246,7 +548,7 @@ const file_kvraft_v1_push_proto_rawDesc = "" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12i\n" +
 	"\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\f\xaa\xbb\x18\b\x10\x06\x18\x02 \x02(\x02\x12{\n" +
 	"\x16AcknowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\f\xaa\xbb\x18\b\x10\x06\x18\x02 \x02(\x02B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x01b\x06proto3"
+	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
 
 var (
 	file_kvraft_v1_push_proto_rawDescOnce sync.Once
@@ -260,43 +562,60 @@ func file_kvraft_v1_push_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_push_proto_rawDescData
 }
 
-var file_kvraft_v1_push_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_kvraft_v1_push_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_kvraft_v1_push_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_kvraft_v1_push_proto_goTypes = []any{
-	(*ListPushTokensRequest)(nil),              // 0: kvraft.v1.ListPushTokensRequest
-	(*ListPushTokensResponse)(nil),             // 1: kvraft.v1.ListPushTokensResponse
-	(*ListPushTokensResponse_DeviceToken)(nil), // 2: kvraft.v1.ListPushTokensResponse.DeviceToken
-	(Consistency)(0),                           // 3: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),                     // 4: kvraft.v1.ResponseHeader
-	(*PushToken)(nil),                          // 5: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),                // 6: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),             // 7: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),            // 8: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),      // 9: kvraft.v1.AcknowledgePushEntriesRequest
-	(*SetPushTokenResponse)(nil),               // 10: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),            // 11: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),           // 12: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil),     // 13: kvraft.v1.AcknowledgePushEntriesResponse
+	(PushState)(0),                             // 0: kvraft.v1.PushState
+	(PushTokenLoss)(0),                         // 1: kvraft.v1.PushTokenLoss
+	(*ListPushTokensRequest)(nil),              // 2: kvraft.v1.ListPushTokensRequest
+	(*ListPushTokensResponse)(nil),             // 3: kvraft.v1.ListPushTokensResponse
+	(*ListPushTokensResponse_DeviceToken)(nil), // 4: kvraft.v1.ListPushTokensResponse.DeviceToken
+	(*ListPushTokensResponse_LostToken)(nil),   // 5: kvraft.v1.ListPushTokensResponse.LostToken
+	(Consistency)(0),                           // 6: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),                     // 7: kvraft.v1.ResponseHeader
+	(*PushToken)(nil),                          // 8: kvraft.v1.PushToken
+	(*timestamppb.Timestamp)(nil),              // 9: google.protobuf.Timestamp
+	(PushOutcome)(0),                           // 10: kvraft.v1.PushOutcome
+	(PushTokenKind)(0),                         // 11: kvraft.v1.PushTokenKind
+	(*SetPushTokenRequest)(nil),                // 12: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),             // 13: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),            // 14: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),      // 15: kvraft.v1.AcknowledgePushEntriesRequest
+	(*SetPushTokenResponse)(nil),               // 16: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 17: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 18: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 19: kvraft.v1.AcknowledgePushEntriesResponse
 }
 var file_kvraft_v1_push_proto_depIdxs = []int32{
-	3,  // 0: kvraft.v1.ListPushTokensRequest.consistency:type_name -> kvraft.v1.Consistency
-	4,  // 1: kvraft.v1.ListPushTokensResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 2: kvraft.v1.ListPushTokensResponse.tokens:type_name -> kvraft.v1.ListPushTokensResponse.DeviceToken
-	5,  // 3: kvraft.v1.ListPushTokensResponse.DeviceToken.token:type_name -> kvraft.v1.PushToken
-	6,  // 4: kvraft.v1.PushService.SetPushToken:input_type -> kvraft.v1.SetPushTokenRequest
-	7,  // 5: kvraft.v1.PushService.DeletePushToken:input_type -> kvraft.v1.DeletePushTokenRequest
-	0,  // 6: kvraft.v1.PushService.ListPushTokens:input_type -> kvraft.v1.ListPushTokensRequest
-	8,  // 7: kvraft.v1.PushService.LeasePushEntries:input_type -> kvraft.v1.LeasePushEntriesRequest
-	9,  // 8: kvraft.v1.PushService.AcknowledgePushEntries:input_type -> kvraft.v1.AcknowledgePushEntriesRequest
-	10, // 9: kvraft.v1.PushService.SetPushToken:output_type -> kvraft.v1.SetPushTokenResponse
-	11, // 10: kvraft.v1.PushService.DeletePushToken:output_type -> kvraft.v1.DeletePushTokenResponse
-	1,  // 11: kvraft.v1.PushService.ListPushTokens:output_type -> kvraft.v1.ListPushTokensResponse
-	12, // 12: kvraft.v1.PushService.LeasePushEntries:output_type -> kvraft.v1.LeasePushEntriesResponse
-	13, // 13: kvraft.v1.PushService.AcknowledgePushEntries:output_type -> kvraft.v1.AcknowledgePushEntriesResponse
-	9,  // [9:14] is the sub-list for method output_type
-	4,  // [4:9] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	6,  // 0: kvraft.v1.ListPushTokensRequest.consistency:type_name -> kvraft.v1.Consistency
+	7,  // 1: kvraft.v1.ListPushTokensResponse.header:type_name -> kvraft.v1.ResponseHeader
+	4,  // 2: kvraft.v1.ListPushTokensResponse.tokens:type_name -> kvraft.v1.ListPushTokensResponse.DeviceToken
+	5,  // 3: kvraft.v1.ListPushTokensResponse.lost_tokens:type_name -> kvraft.v1.ListPushTokensResponse.LostToken
+	8,  // 4: kvraft.v1.ListPushTokensResponse.DeviceToken.token:type_name -> kvraft.v1.PushToken
+	8,  // 5: kvraft.v1.ListPushTokensResponse.DeviceToken.voip_token:type_name -> kvraft.v1.PushToken
+	0,  // 6: kvraft.v1.ListPushTokensResponse.DeviceToken.state:type_name -> kvraft.v1.PushState
+	9,  // 7: kvraft.v1.ListPushTokensResponse.DeviceToken.pending_time:type_name -> google.protobuf.Timestamp
+	9,  // 8: kvraft.v1.ListPushTokensResponse.DeviceToken.return_time:type_name -> google.protobuf.Timestamp
+	9,  // 9: kvraft.v1.ListPushTokensResponse.DeviceToken.last_attempt_time:type_name -> google.protobuf.Timestamp
+	10, // 10: kvraft.v1.ListPushTokensResponse.DeviceToken.last_outcome:type_name -> kvraft.v1.PushOutcome
+	11, // 11: kvraft.v1.ListPushTokensResponse.LostToken.kind:type_name -> kvraft.v1.PushTokenKind
+	1,  // 12: kvraft.v1.ListPushTokensResponse.LostToken.reason:type_name -> kvraft.v1.PushTokenLoss
+	9,  // 13: kvraft.v1.ListPushTokensResponse.LostToken.lose_time:type_name -> google.protobuf.Timestamp
+	12, // 14: kvraft.v1.PushService.SetPushToken:input_type -> kvraft.v1.SetPushTokenRequest
+	13, // 15: kvraft.v1.PushService.DeletePushToken:input_type -> kvraft.v1.DeletePushTokenRequest
+	2,  // 16: kvraft.v1.PushService.ListPushTokens:input_type -> kvraft.v1.ListPushTokensRequest
+	14, // 17: kvraft.v1.PushService.LeasePushEntries:input_type -> kvraft.v1.LeasePushEntriesRequest
+	15, // 18: kvraft.v1.PushService.AcknowledgePushEntries:input_type -> kvraft.v1.AcknowledgePushEntriesRequest
+	16, // 19: kvraft.v1.PushService.SetPushToken:output_type -> kvraft.v1.SetPushTokenResponse
+	17, // 20: kvraft.v1.PushService.DeletePushToken:output_type -> kvraft.v1.DeletePushTokenResponse
+	3,  // 21: kvraft.v1.PushService.ListPushTokens:output_type -> kvraft.v1.ListPushTokensResponse
+	18, // 22: kvraft.v1.PushService.LeasePushEntries:output_type -> kvraft.v1.LeasePushEntriesResponse
+	19, // 23: kvraft.v1.PushService.AcknowledgePushEntries:output_type -> kvraft.v1.AcknowledgePushEntriesResponse
+	19, // [19:24] is the sub-list for method output_type
+	14, // [14:19] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_push_proto_init() }
@@ -312,13 +631,14 @@ func file_kvraft_v1_push_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_push_proto_rawDesc), len(file_kvraft_v1_push_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   3,
+			NumEnums:      2,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_kvraft_v1_push_proto_goTypes,
 		DependencyIndexes: file_kvraft_v1_push_proto_depIdxs,
+		EnumInfos:         file_kvraft_v1_push_proto_enumTypes,
 		MessageInfos:      file_kvraft_v1_push_proto_msgTypes,
 	}.Build()
 	File_kvraft_v1_push_proto = out.File

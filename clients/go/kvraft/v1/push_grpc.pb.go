@@ -39,12 +39,13 @@ const (
 //
 // Manages push tokens and serves the push feed. Served by every node.
 type PushServiceClient interface {
-	// Sets or replaces a device's push token. Removing the device or revoking its sessions deletes
-	// the token. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
+	// Sets or replaces a device's push token, and deletes it from any other device of any user that
+	// has it. Removing the device or revoking its sessions deletes the token. An unknown device returns
+	// NOT_FOUND with reason DEVICE_NOT_FOUND.
 	SetPushToken(ctx context.Context, in *SetPushTokenRequest, opts ...grpc.CallOption) (*SetPushTokenResponse, error)
-	// Deletes a device's push token and its feed entry, if it has them.
+	// Deletes a device's push tokens, and with the last one its feed entry.
 	DeletePushToken(ctx context.Context, in *DeletePushTokenRequest, opts ...grpc.CallOption) (*DeletePushTokenResponse, error)
-	// Lists the push tokens of a user's devices.
+	// Lists the push tokens of a user's devices, and the state of their notifications.
 	ListPushTokens(ctx context.Context, in *ListPushTokensRequest, opts ...grpc.CallOption) (*ListPushTokensResponse, error)
 	// Leases the entries that have waited longest, with optional long polling. No other worker
 	// receives them until the lease ends. Entries that are not acknowledged by then return to the
@@ -118,12 +119,13 @@ func (c *pushServiceClient) AcknowledgePushEntries(ctx context.Context, in *Ackn
 //
 // Manages push tokens and serves the push feed. Served by every node.
 type PushServiceServer interface {
-	// Sets or replaces a device's push token. Removing the device or revoking its sessions deletes
-	// the token. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
+	// Sets or replaces a device's push token, and deletes it from any other device of any user that
+	// has it. Removing the device or revoking its sessions deletes the token. An unknown device returns
+	// NOT_FOUND with reason DEVICE_NOT_FOUND.
 	SetPushToken(context.Context, *SetPushTokenRequest) (*SetPushTokenResponse, error)
-	// Deletes a device's push token and its feed entry, if it has them.
+	// Deletes a device's push tokens, and with the last one its feed entry.
 	DeletePushToken(context.Context, *DeletePushTokenRequest) (*DeletePushTokenResponse, error)
-	// Lists the push tokens of a user's devices.
+	// Lists the push tokens of a user's devices, and the state of their notifications.
 	ListPushTokens(context.Context, *ListPushTokensRequest) (*ListPushTokensResponse, error)
 	// Leases the entries that have waited longest, with optional long polling. No other worker
 	// receives them until the lease ends. Entries that are not acknowledged by then return to the

@@ -86,6 +86,7 @@ type UserDataCommand struct {
 	//	*UserDataCommand_DeletePushToken
 	//	*UserDataCommand_LeasePushEntries
 	//	*UserDataCommand_AcknowledgePushEntries
+	//	*UserDataCommand_UpdateConversationSettings
 	//	*UserDataCommand_ClearConversation
 	//	*UserDataCommand_DeleteMedia
 	//	*UserDataCommand_ReserveMedia
@@ -575,6 +576,15 @@ func (x *UserDataCommand) GetAcknowledgePushEntries() *AcknowledgePushEntriesReq
 	return nil
 }
 
+func (x *UserDataCommand) GetUpdateConversationSettings() *UpdateConversationSettingsRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_UpdateConversationSettings); ok {
+			return x.UpdateConversationSettings
+		}
+	}
+	return nil
+}
+
 func (x *UserDataCommand) GetClearConversation() *ClearConversationRequest {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_ClearConversation); ok {
@@ -878,6 +888,11 @@ type UserDataCommand_AcknowledgePushEntries struct {
 	AcknowledgePushEntries *AcknowledgePushEntriesRequest `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
 }
 
+type UserDataCommand_UpdateConversationSettings struct {
+	// Runs SettingsService.UpdateConversationSettings.
+	UpdateConversationSettings *UpdateConversationSettingsRequest `protobuf:"bytes,68,opt,name=update_conversation_settings,json=updateConversationSettings,proto3,oneof"`
+}
+
 type UserDataCommand_ClearConversation struct {
 	// Runs HistoryService.ClearConversation.
 	ClearConversation *ClearConversationRequest `protobuf:"bytes,69,opt,name=clear_conversation,json=clearConversation,proto3,oneof"`
@@ -1005,6 +1020,8 @@ func (*UserDataCommand_DeletePushToken) isUserDataCommand_Command() {}
 func (*UserDataCommand_LeasePushEntries) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_AcknowledgePushEntries) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_UpdateConversationSettings) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_ClearConversation) isUserDataCommand_Command() {}
 
@@ -1405,6 +1422,7 @@ type UserDataResponse struct {
 	//	*UserDataResponse_DeletePushToken
 	//	*UserDataResponse_LeasePushEntries
 	//	*UserDataResponse_AcknowledgePushEntries
+	//	*UserDataResponse_UpdateConversationSettings
 	//	*UserDataResponse_ClearConversation
 	//	*UserDataResponse_DeleteMedia
 	//	*UserDataResponse_ReserveMedia
@@ -1894,6 +1912,15 @@ func (x *UserDataResponse) GetAcknowledgePushEntries() *AcknowledgePushEntriesRe
 	return nil
 }
 
+func (x *UserDataResponse) GetUpdateConversationSettings() *UpdateConversationSettingsResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_UpdateConversationSettings); ok {
+			return x.UpdateConversationSettings
+		}
+	}
+	return nil
+}
+
 func (x *UserDataResponse) GetClearConversation() *ClearConversationResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_ClearConversation); ok {
@@ -2198,6 +2225,11 @@ type UserDataResponse_AcknowledgePushEntries struct {
 	AcknowledgePushEntries *AcknowledgePushEntriesResponse `protobuf:"bytes,67,opt,name=acknowledge_push_entries,json=acknowledgePushEntries,proto3,oneof"`
 }
 
+type UserDataResponse_UpdateConversationSettings struct {
+	// Result of SettingsService.UpdateConversationSettings.
+	UpdateConversationSettings *UpdateConversationSettingsResponse `protobuf:"bytes,68,opt,name=update_conversation_settings,json=updateConversationSettings,proto3,oneof"`
+}
+
 type UserDataResponse_ClearConversation struct {
 	// Result of HistoryService.ClearConversation.
 	ClearConversation *ClearConversationResponse `protobuf:"bytes,69,opt,name=clear_conversation,json=clearConversation,proto3,oneof"`
@@ -2325,6 +2357,8 @@ func (*UserDataResponse_DeletePushToken) isUserDataResponse_Response() {}
 func (*UserDataResponse_LeasePushEntries) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_AcknowledgePushEntries) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_UpdateConversationSettings) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_ClearConversation) isUserDataResponse_Response() {}
 
@@ -2554,7 +2588,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xbd!\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xaf\"\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2615,7 +2649,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eset_push_token\x18@ \x01(\v2\x1e.kvraft.v1.SetPushTokenRequestH\x00R\fsetPushToken\x12O\n" +
 	"\x11delete_push_token\x18A \x01(\v2!.kvraft.v1.DeletePushTokenRequestH\x00R\x0fdeletePushToken\x12R\n" +
 	"\x12lease_push_entries\x18B \x01(\v2\".kvraft.v1.LeasePushEntriesRequestH\x00R\x10leasePushEntries\x12d\n" +
-	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntries\x12T\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntries\x12p\n" +
+	"\x1cupdate_conversation_settings\x18D \x01(\v2,.kvraft.v1.UpdateConversationSettingsRequestH\x00R\x1aupdateConversationSettings\x12T\n" +
 	"\x12clear_conversation\x18E \x01(\v2#.kvraft.v1.ClearConversationRequestH\x00R\x11clearConversation\x12B\n" +
 	"\fdelete_media\x18F \x01(\v2\x1d.kvraft.v1.DeleteMediaRequestH\x00R\vdeleteMedia\x12Z\n" +
 	"\rreserve_media\x18G \x01(\v2\x1e.kvraft.v1.ReserveMediaCommandB\x13\xaa\xbb\x18\x0f\n" +
@@ -2645,7 +2680,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xd9 \n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xcc!\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2702,7 +2737,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eset_push_token\x18@ \x01(\v2\x1f.kvraft.v1.SetPushTokenResponseH\x00R\fsetPushToken\x12P\n" +
 	"\x11delete_push_token\x18A \x01(\v2\".kvraft.v1.DeletePushTokenResponseH\x00R\x0fdeletePushToken\x12S\n" +
 	"\x12lease_push_entries\x18B \x01(\v2#.kvraft.v1.LeasePushEntriesResponseH\x00R\x10leasePushEntries\x12e\n" +
-	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntries\x12U\n" +
+	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntries\x12q\n" +
+	"\x1cupdate_conversation_settings\x18D \x01(\v2-.kvraft.v1.UpdateConversationSettingsResponseH\x00R\x1aupdateConversationSettings\x12U\n" +
 	"\x12clear_conversation\x18E \x01(\v2$.kvraft.v1.ClearConversationResponseH\x00R\x11clearConversation\x12C\n" +
 	"\fdelete_media\x18F \x01(\v2\x1e.kvraft.v1.DeleteMediaResponseH\x00R\vdeleteMedia\x12F\n" +
 	"\rreserve_media\x18G \x01(\v2\x1f.kvraft.v1.ReserveMediaResponseH\x00R\freserveMedia\x12F\n" +
@@ -2735,119 +2771,121 @@ func file_kvraft_v1_user_data_proto_rawDescGZIP() []byte {
 
 var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_kvraft_v1_user_data_proto_goTypes = []any{
-	(*UserDataCommand)(nil),                // 0: kvraft.v1.UserDataCommand
-	(*ConnectDeviceCommand)(nil),           // 1: kvraft.v1.ConnectDeviceCommand
-	(*RenewGatewayLeaseCommand)(nil),       // 2: kvraft.v1.RenewGatewayLeaseCommand
-	(*FailDeliveryCommand)(nil),            // 3: kvraft.v1.FailDeliveryCommand
-	(*RecordExportCommand)(nil),            // 4: kvraft.v1.RecordExportCommand
-	(*RecordOperationCommand)(nil),         // 5: kvraft.v1.RecordOperationCommand
-	(*UserDataResponse)(nil),               // 6: kvraft.v1.UserDataResponse
-	(*ConnectDeviceResult)(nil),            // 7: kvraft.v1.ConnectDeviceResult
-	(*RenewGatewayLeaseResponse)(nil),      // 8: kvraft.v1.RenewGatewayLeaseResponse
-	(*FailDeliveryResponse)(nil),           // 9: kvraft.v1.FailDeliveryResponse
-	(*RecordExportResponse)(nil),           // 10: kvraft.v1.RecordExportResponse
-	(*RecordOperationResponse)(nil),        // 11: kvraft.v1.RecordOperationResponse
-	(*RegisterDeviceRequest)(nil),          // 12: kvraft.v1.RegisterDeviceRequest
-	(*RemoveDeviceRequest)(nil),            // 13: kvraft.v1.RemoveDeviceRequest
-	(*OpenSessionRequest)(nil),             // 14: kvraft.v1.OpenSessionRequest
-	(*CloseSessionRequest)(nil),            // 15: kvraft.v1.CloseSessionRequest
-	(*RevokeSessionsRequest)(nil),          // 16: kvraft.v1.RevokeSessionsRequest
-	(*UploadPrekeysRequest)(nil),           // 17: kvraft.v1.UploadPrekeysRequest
-	(*TakePrekeysRequest)(nil),             // 18: kvraft.v1.TakePrekeysRequest
-	(*UpdateContactRequest)(nil),           // 19: kvraft.v1.UpdateContactRequest
-	(*BatchUpdateContactsRequest)(nil),     // 20: kvraft.v1.BatchUpdateContactsRequest
-	(*DeleteContactRequest)(nil),           // 21: kvraft.v1.DeleteContactRequest
-	(*BlockUserRequest)(nil),               // 22: kvraft.v1.BlockUserRequest
-	(*UnblockUserRequest)(nil),             // 23: kvraft.v1.UnblockUserRequest
-	(*CreateGroupRequest)(nil),             // 24: kvraft.v1.CreateGroupRequest
-	(*UpdateGroupRequest)(nil),             // 25: kvraft.v1.UpdateGroupRequest
-	(*DeleteGroupRequest)(nil),             // 26: kvraft.v1.DeleteGroupRequest
-	(*AddGroupMembersRequest)(nil),         // 27: kvraft.v1.AddGroupMembersRequest
-	(*RemoveGroupMembersRequest)(nil),      // 28: kvraft.v1.RemoveGroupMembersRequest
-	(*SetGroupMemberRoleRequest)(nil),      // 29: kvraft.v1.SetGroupMemberRoleRequest
-	(*SendMessageRequest)(nil),             // 30: kvraft.v1.SendMessageRequest
-	(*AcknowledgeMessagesRequest)(nil),     // 31: kvraft.v1.AcknowledgeMessagesRequest
-	(*PurgeQueueRequest)(nil),              // 32: kvraft.v1.PurgeQueueRequest
-	(*RedriveDeadLettersRequest)(nil),      // 33: kvraft.v1.RedriveDeadLettersRequest
-	(*DeleteDeadLettersRequest)(nil),       // 34: kvraft.v1.DeleteDeadLettersRequest
-	(*EraseUserRequest)(nil),               // 35: kvraft.v1.EraseUserRequest
-	(*SuspendUserRequest)(nil),             // 36: kvraft.v1.SuspendUserRequest
-	(*UpdateQuotasRequest)(nil),            // 37: kvraft.v1.UpdateQuotasRequest
-	(*UpdateRoleRequest)(nil),              // 38: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),              // 39: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),         // 40: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),         // 41: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),             // 42: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),             // 43: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),              // 44: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),             // 45: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),            // 46: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),            // 47: kvraft.v1.DeleteIssuerRequest
-	(*UpdateUserSettingsRequest)(nil),      // 48: kvraft.v1.UpdateUserSettingsRequest
-	(*EditMessageRequest)(nil),             // 49: kvraft.v1.EditMessageRequest
-	(*DeleteMessageRequest)(nil),           // 50: kvraft.v1.DeleteMessageRequest
-	(*MarkReadRequest)(nil),                // 51: kvraft.v1.MarkReadRequest
-	(*SetPushTokenRequest)(nil),            // 52: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),         // 53: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),        // 54: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),  // 55: kvraft.v1.AcknowledgePushEntriesRequest
-	(*ClearConversationRequest)(nil),       // 56: kvraft.v1.ClearConversationRequest
-	(*DeleteMediaRequest)(nil),             // 57: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),            // 58: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),            // 59: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),          // 60: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),             // 61: kvraft.v1.ForgetMediaCommand
-	(*RegisterDeviceResponse)(nil),         // 62: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),           // 63: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),            // 64: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),           // 65: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),         // 66: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),          // 67: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),            // 68: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),          // 69: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),    // 70: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),          // 71: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),              // 72: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),            // 73: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),            // 74: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),            // 75: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),            // 76: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),        // 77: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),     // 78: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),     // 79: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),            // 80: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),    // 81: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),             // 82: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),     // 83: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),      // 84: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),              // 85: kvraft.v1.EraseUserResponse
-	(*SuspendUserResponse)(nil),            // 86: kvraft.v1.SuspendUserResponse
-	(*UpdateQuotasResponse)(nil),           // 87: kvraft.v1.UpdateQuotasResponse
-	(*UpdateRoleResponse)(nil),             // 88: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),             // 89: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),        // 90: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),        // 91: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),            // 92: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),            // 93: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),             // 94: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),            // 95: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),           // 96: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),           // 97: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),     // 98: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),            // 99: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),          // 100: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),               // 101: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),           // 102: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),        // 103: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),       // 104: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil), // 105: kvraft.v1.AcknowledgePushEntriesResponse
-	(*ClearConversationResponse)(nil),      // 106: kvraft.v1.ClearConversationResponse
-	(*DeleteMediaResponse)(nil),            // 107: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),           // 108: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),           // 109: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),         // 110: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),            // 111: kvraft.v1.ForgetMediaResponse
-	(*Session)(nil),                        // 112: kvraft.v1.Session
+	(*UserDataCommand)(nil),                    // 0: kvraft.v1.UserDataCommand
+	(*ConnectDeviceCommand)(nil),               // 1: kvraft.v1.ConnectDeviceCommand
+	(*RenewGatewayLeaseCommand)(nil),           // 2: kvraft.v1.RenewGatewayLeaseCommand
+	(*FailDeliveryCommand)(nil),                // 3: kvraft.v1.FailDeliveryCommand
+	(*RecordExportCommand)(nil),                // 4: kvraft.v1.RecordExportCommand
+	(*RecordOperationCommand)(nil),             // 5: kvraft.v1.RecordOperationCommand
+	(*UserDataResponse)(nil),                   // 6: kvraft.v1.UserDataResponse
+	(*ConnectDeviceResult)(nil),                // 7: kvraft.v1.ConnectDeviceResult
+	(*RenewGatewayLeaseResponse)(nil),          // 8: kvraft.v1.RenewGatewayLeaseResponse
+	(*FailDeliveryResponse)(nil),               // 9: kvraft.v1.FailDeliveryResponse
+	(*RecordExportResponse)(nil),               // 10: kvraft.v1.RecordExportResponse
+	(*RecordOperationResponse)(nil),            // 11: kvraft.v1.RecordOperationResponse
+	(*RegisterDeviceRequest)(nil),              // 12: kvraft.v1.RegisterDeviceRequest
+	(*RemoveDeviceRequest)(nil),                // 13: kvraft.v1.RemoveDeviceRequest
+	(*OpenSessionRequest)(nil),                 // 14: kvraft.v1.OpenSessionRequest
+	(*CloseSessionRequest)(nil),                // 15: kvraft.v1.CloseSessionRequest
+	(*RevokeSessionsRequest)(nil),              // 16: kvraft.v1.RevokeSessionsRequest
+	(*UploadPrekeysRequest)(nil),               // 17: kvraft.v1.UploadPrekeysRequest
+	(*TakePrekeysRequest)(nil),                 // 18: kvraft.v1.TakePrekeysRequest
+	(*UpdateContactRequest)(nil),               // 19: kvraft.v1.UpdateContactRequest
+	(*BatchUpdateContactsRequest)(nil),         // 20: kvraft.v1.BatchUpdateContactsRequest
+	(*DeleteContactRequest)(nil),               // 21: kvraft.v1.DeleteContactRequest
+	(*BlockUserRequest)(nil),                   // 22: kvraft.v1.BlockUserRequest
+	(*UnblockUserRequest)(nil),                 // 23: kvraft.v1.UnblockUserRequest
+	(*CreateGroupRequest)(nil),                 // 24: kvraft.v1.CreateGroupRequest
+	(*UpdateGroupRequest)(nil),                 // 25: kvraft.v1.UpdateGroupRequest
+	(*DeleteGroupRequest)(nil),                 // 26: kvraft.v1.DeleteGroupRequest
+	(*AddGroupMembersRequest)(nil),             // 27: kvraft.v1.AddGroupMembersRequest
+	(*RemoveGroupMembersRequest)(nil),          // 28: kvraft.v1.RemoveGroupMembersRequest
+	(*SetGroupMemberRoleRequest)(nil),          // 29: kvraft.v1.SetGroupMemberRoleRequest
+	(*SendMessageRequest)(nil),                 // 30: kvraft.v1.SendMessageRequest
+	(*AcknowledgeMessagesRequest)(nil),         // 31: kvraft.v1.AcknowledgeMessagesRequest
+	(*PurgeQueueRequest)(nil),                  // 32: kvraft.v1.PurgeQueueRequest
+	(*RedriveDeadLettersRequest)(nil),          // 33: kvraft.v1.RedriveDeadLettersRequest
+	(*DeleteDeadLettersRequest)(nil),           // 34: kvraft.v1.DeleteDeadLettersRequest
+	(*EraseUserRequest)(nil),                   // 35: kvraft.v1.EraseUserRequest
+	(*SuspendUserRequest)(nil),                 // 36: kvraft.v1.SuspendUserRequest
+	(*UpdateQuotasRequest)(nil),                // 37: kvraft.v1.UpdateQuotasRequest
+	(*UpdateRoleRequest)(nil),                  // 38: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),                  // 39: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),             // 40: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),             // 41: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),                 // 42: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),                 // 43: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),                  // 44: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),                 // 45: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),                // 46: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),                // 47: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),          // 48: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),                 // 49: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),               // 50: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                    // 51: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),                // 52: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),             // 53: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),            // 54: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),      // 55: kvraft.v1.AcknowledgePushEntriesRequest
+	(*UpdateConversationSettingsRequest)(nil),  // 56: kvraft.v1.UpdateConversationSettingsRequest
+	(*ClearConversationRequest)(nil),           // 57: kvraft.v1.ClearConversationRequest
+	(*DeleteMediaRequest)(nil),                 // 58: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),                // 59: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),                // 60: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),              // 61: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),                 // 62: kvraft.v1.ForgetMediaCommand
+	(*RegisterDeviceResponse)(nil),             // 63: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),               // 64: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),                // 65: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),               // 66: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),             // 67: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),              // 68: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),                // 69: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),              // 70: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),        // 71: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),              // 72: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),                  // 73: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),                // 74: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),                // 75: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),                // 76: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),                // 77: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),            // 78: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),         // 79: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),         // 80: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),                // 81: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),        // 82: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),                 // 83: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),         // 84: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),          // 85: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),                  // 86: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),                // 87: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),               // 88: kvraft.v1.UpdateQuotasResponse
+	(*UpdateRoleResponse)(nil),                 // 89: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),                 // 90: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),            // 91: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),            // 92: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),                // 93: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),                // 94: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),                 // 95: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),                // 96: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),               // 97: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),               // 98: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),         // 99: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),                // 100: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),              // 101: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),                   // 102: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),               // 103: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 104: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 105: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 106: kvraft.v1.AcknowledgePushEntriesResponse
+	(*UpdateConversationSettingsResponse)(nil), // 107: kvraft.v1.UpdateConversationSettingsResponse
+	(*ClearConversationResponse)(nil),          // 108: kvraft.v1.ClearConversationResponse
+	(*DeleteMediaResponse)(nil),                // 109: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),               // 110: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),               // 111: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),             // 112: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),                // 113: kvraft.v1.ForgetMediaResponse
+	(*Session)(nil),                            // 114: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	12,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -2899,73 +2937,75 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	53,  // 46: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
 	54,  // 47: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
 	55,  // 48: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	56,  // 49: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
-	57,  // 50: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	58,  // 51: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	59,  // 52: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	60,  // 53: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	61,  // 54: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	62,  // 55: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	63,  // 56: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	64,  // 57: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	65,  // 58: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	66,  // 59: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	67,  // 60: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	68,  // 61: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	7,   // 62: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	8,   // 63: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	69,  // 64: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	70,  // 65: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	71,  // 66: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	72,  // 67: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	73,  // 68: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	74,  // 69: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	75,  // 70: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	76,  // 71: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	77,  // 72: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	78,  // 73: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	79,  // 74: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	80,  // 75: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	81,  // 76: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	82,  // 77: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	83,  // 78: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	84,  // 79: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	9,   // 80: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	85,  // 81: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	10,  // 82: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	11,  // 83: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	86,  // 84: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
-	87,  // 85: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
-	88,  // 86: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	89,  // 87: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	90,  // 88: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	91,  // 89: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	92,  // 90: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	93,  // 91: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	94,  // 92: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	95,  // 93: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	96,  // 94: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	97,  // 95: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	98,  // 96: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	99,  // 97: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	100, // 98: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	101, // 99: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	102, // 100: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	103, // 101: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	104, // 102: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	105, // 103: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	106, // 104: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	107, // 105: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	108, // 106: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	109, // 107: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	110, // 108: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	111, // 109: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	112, // 110: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	111, // [111:111] is the sub-list for method output_type
-	111, // [111:111] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	56,  // 49: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
+	57,  // 50: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
+	58,  // 51: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	59,  // 52: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	60,  // 53: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	61,  // 54: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	62,  // 55: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	63,  // 56: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	64,  // 57: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	65,  // 58: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	66,  // 59: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	67,  // 60: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	68,  // 61: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	69,  // 62: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	7,   // 63: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	8,   // 64: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	70,  // 65: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	71,  // 66: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	72,  // 67: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	73,  // 68: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	74,  // 69: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	75,  // 70: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	76,  // 71: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	77,  // 72: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	78,  // 73: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	79,  // 74: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	80,  // 75: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	81,  // 76: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	82,  // 77: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	83,  // 78: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	84,  // 79: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	85,  // 80: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	9,   // 81: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	86,  // 82: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	10,  // 83: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	11,  // 84: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	87,  // 85: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	88,  // 86: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	89,  // 87: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	90,  // 88: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	91,  // 89: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	92,  // 90: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	93,  // 91: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	94,  // 92: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	95,  // 93: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	96,  // 94: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	97,  // 95: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	98,  // 96: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	99,  // 97: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	100, // 98: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	101, // 99: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	102, // 100: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	103, // 101: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	104, // 102: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	105, // 103: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	106, // 104: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	107, // 105: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
+	108, // 106: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	109, // 107: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	110, // 108: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	111, // 109: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	112, // 110: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	113, // 111: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	114, // 112: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	113, // [113:113] is the sub-list for method output_type
+	113, // [113:113] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -3032,6 +3072,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_DeletePushToken)(nil),
 		(*UserDataCommand_LeasePushEntries)(nil),
 		(*UserDataCommand_AcknowledgePushEntries)(nil),
+		(*UserDataCommand_UpdateConversationSettings)(nil),
 		(*UserDataCommand_ClearConversation)(nil),
 		(*UserDataCommand_DeleteMedia)(nil),
 		(*UserDataCommand_ReserveMedia)(nil),
@@ -3089,6 +3130,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_DeletePushToken)(nil),
 		(*UserDataResponse_LeasePushEntries)(nil),
 		(*UserDataResponse_AcknowledgePushEntries)(nil),
+		(*UserDataResponse_UpdateConversationSettings)(nil),
 		(*UserDataResponse_ClearConversation)(nil),
 		(*UserDataResponse_DeleteMedia)(nil),
 		(*UserDataResponse_ReserveMedia)(nil),
