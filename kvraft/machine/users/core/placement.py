@@ -26,3 +26,8 @@ def is_served(state: StateReader, owner_id: str) -> bool:
 def slots_of(shards: range) -> range:
     """Returns the slots of consecutive shards."""
     return range(shards.start * SLOTS_PER_SHARD, shards.stop * SLOTS_PER_SHARD)
+
+
+def table(state: StateReader) -> bytes | None:
+    """Returns the status of each shard in this cell, or None if the cluster is not sharded."""
+    return state.get(TABLE)
