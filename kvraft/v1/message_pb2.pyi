@@ -111,7 +111,7 @@ class MediaRef(_message.Message):
     def __init__(self, uri: _Optional[str] = ..., size_bytes: _Optional[int] = ..., mime_type: _Optional[str] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time", "disappear_time")
+    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time", "disappear_time", "receipt")
     MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -126,6 +126,7 @@ class Message(_message.Message):
     EVENT_FIELD_NUMBER: _ClassVar[int]
     EDIT_TIME_FIELD_NUMBER: _ClassVar[int]
     DISAPPEAR_TIME_FIELD_NUMBER: _ClassVar[int]
+    RECEIPT_FIELD_NUMBER: _ClassVar[int]
     message_id: str
     sender_id: str
     sender_device_id: str
@@ -140,7 +141,8 @@ class Message(_message.Message):
     event: MessageEvent
     edit_time: _timestamp_pb2.Timestamp
     disappear_time: _timestamp_pb2.Timestamp
-    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    receipt: Receipt
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ...) -> None: ...
 
 class MessageEvent(_message.Message):
     __slots__ = ("edited", "deleted", "read", "membership", "synchronize", "group_update", "settings", "cleared")
@@ -166,12 +168,14 @@ class MessageEvent(_message.Message):
         through_revision: int
         def __init__(self, through_revision: _Optional[int] = ...) -> None: ...
     class Target(_message.Message):
-        __slots__ = ("message_id", "revision")
+        __slots__ = ("message_id", "revision", "moderator_id")
         MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
         REVISION_FIELD_NUMBER: _ClassVar[int]
+        MODERATOR_ID_FIELD_NUMBER: _ClassVar[int]
         message_id: str
         revision: int
-        def __init__(self, message_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+        moderator_id: str
+        def __init__(self, message_id: _Optional[str] = ..., revision: _Optional[int] = ..., moderator_id: _Optional[str] = ...) -> None: ...
     class Read(_message.Message):
         __slots__ = ("through_revision",)
         THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -403,7 +407,7 @@ class EditMessageResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class DeleteMessageRequest(_message.Message):
-    __slots__ = ("message_id", "sender_id", "device_id", "user_id", "group_id", "revision", "request_id")
+    __slots__ = ("message_id", "sender_id", "device_id", "user_id", "group_id", "revision", "request_id", "actor_id")
     MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -411,6 +415,7 @@ class DeleteMessageRequest(_message.Message):
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ACTOR_ID_FIELD_NUMBER: _ClassVar[int]
     message_id: str
     sender_id: str
     device_id: str
@@ -418,7 +423,8 @@ class DeleteMessageRequest(_message.Message):
     group_id: str
     revision: int
     request_id: _common_pb2.RequestId
-    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., revision: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    actor_id: str
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., revision: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., actor_id: _Optional[str] = ...) -> None: ...
 
 class DeleteMessageResponse(_message.Message):
     __slots__ = ("header", "deleted")

@@ -138,16 +138,19 @@ class MessageServiceServicer:
     def EditMessage(self, request, context):
         """Replaces the payload of a message in the history and in every queue that still holds it. Each
         device of the participants also receives an `edited` event. Only the sender's own messages can
-        be named: any other, and a deleted one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND.
+        be named: any other, and a deleted or expired one, returns NOT_FOUND with reason
+        MESSAGE_NOT_FOUND. In a group with `admins_only`, the sender must be an admin or owner.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteMessage(self, request, context):
-        """Deletes a message for everyone: removes it from every queue that still holds it and leaves a
+        """Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves a
         placeholder in the history. Each device of the participants also receives a `deleted` event.
-        Errors are as for EditMessage, except that deleting a message again succeeds.
+        Deleting a message again succeeds. An unknown one returns NOT_FOUND with reason
+        MESSAGE_NOT_FOUND. The application deletes any message, a group's admins and owners any in that
+        group, and other users their own.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

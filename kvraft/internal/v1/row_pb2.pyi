@@ -19,7 +19,7 @@ class AuthRow(_message.Message):
     def __init__(self, enabled: _Optional[bool] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class RevocationRow(_message.Message):
-    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices", "suspension_end_ms", "suspension_change_ms", "keep_until_ms")
+    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices", "suspension_end_ms", "suspension_change_ms", "keep_until_ms", "erase_time_ms", "erase_revision")
     class Device(_message.Message):
         __slots__ = ("digest", "time_ms")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -34,6 +34,8 @@ class RevocationRow(_message.Message):
     SUSPENSION_END_MS_FIELD_NUMBER: _ClassVar[int]
     SUSPENSION_CHANGE_MS_FIELD_NUMBER: _ClassVar[int]
     KEEP_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    ERASE_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ERASE_REVISION_FIELD_NUMBER: _ClassVar[int]
     revision: int
     write_time_ms: int
     user_time_ms: int
@@ -41,7 +43,9 @@ class RevocationRow(_message.Message):
     suspension_end_ms: int
     suspension_change_ms: int
     keep_until_ms: int
-    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ...) -> None: ...
+    erase_time_ms: int
+    erase_revision: int
+    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., erase_time_ms: _Optional[int] = ..., erase_revision: _Optional[int] = ...) -> None: ...
 
 class UserRow(_message.Message):
     __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups", "settings")

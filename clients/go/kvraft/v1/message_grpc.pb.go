@@ -66,11 +66,14 @@ type MessageServiceClient interface {
 	BatchSendMessages(ctx context.Context, in *BatchSendMessagesRequest, opts ...grpc.CallOption) (*BatchSendMessagesResponse, error)
 	// Replaces the payload of a message in the history and in every queue that still holds it. Each
 	// device of the participants also receives an `edited` event. Only the sender's own messages can
-	// be named: any other, and a deleted one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND.
+	// be named: any other, and a deleted or expired one, returns NOT_FOUND with reason
+	// MESSAGE_NOT_FOUND. In a group with `admins_only`, the sender must be an admin or owner.
 	EditMessage(ctx context.Context, in *EditMessageRequest, opts ...grpc.CallOption) (*EditMessageResponse, error)
-	// Deletes a message for everyone: removes it from every queue that still holds it and leaves a
+	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves a
 	// placeholder in the history. Each device of the participants also receives a `deleted` event.
-	// Errors are as for EditMessage, except that deleting a message again succeeds.
+	// Deleting a message again succeeds. An unknown one returns NOT_FOUND with reason
+	// MESSAGE_NOT_FOUND. The application deletes any message, a group's admins and owners any in that
+	// group, and other users their own.
 	DeleteMessage(ctx context.Context, in *DeleteMessageRequest, opts ...grpc.CallOption) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
 	ReceiveMessages(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReceiveMessagesRequest, ReceiveMessagesResponse], error)
@@ -260,11 +263,14 @@ type MessageServiceServer interface {
 	BatchSendMessages(context.Context, *BatchSendMessagesRequest) (*BatchSendMessagesResponse, error)
 	// Replaces the payload of a message in the history and in every queue that still holds it. Each
 	// device of the participants also receives an `edited` event. Only the sender's own messages can
-	// be named: any other, and a deleted one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND.
+	// be named: any other, and a deleted or expired one, returns NOT_FOUND with reason
+	// MESSAGE_NOT_FOUND. In a group with `admins_only`, the sender must be an admin or owner.
 	EditMessage(context.Context, *EditMessageRequest) (*EditMessageResponse, error)
-	// Deletes a message for everyone: removes it from every queue that still holds it and leaves a
+	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves a
 	// placeholder in the history. Each device of the participants also receives a `deleted` event.
-	// Errors are as for EditMessage, except that deleting a message again succeeds.
+	// Deleting a message again succeeds. An unknown one returns NOT_FOUND with reason
+	// MESSAGE_NOT_FOUND. The application deletes any message, a group's admins and owners any in that
+	// group, and other users their own.
 	DeleteMessage(context.Context, *DeleteMessageRequest) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
 	ReceiveMessages(grpc.BidiStreamingServer[ReceiveMessagesRequest, ReceiveMessagesResponse]) error
