@@ -67,7 +67,7 @@ def test_an_old_copy_does_not_bring_back_a_suspension(store) -> None:
     old = store.state.get(keys.REVOCATION + revocations.digest("ada"))
     suspend(store)
     store.pass_time(10 * DAY_MS)
-    store.apply(command_pb2.Command(cell={"join": {"cell_id": 0}}))
+    store.apply(command_pb2.Command(cell={"join": {"secret": b"secret"}}))
     rows = [{"key": revocations.digest("ada"), "value": old}]
     assert store.apply(command_pb2.Command(cell={"merge_revocations": {"rows": rows}})).result == DoneResult()
     assert revocations.suspension_end_ms(store.state, "ada", store.now_ms) == 0
