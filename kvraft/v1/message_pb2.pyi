@@ -931,7 +931,7 @@ class DeletePushTokenResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class PushEntry(_message.Message):
-    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert", "unread_count", "voip_token")
+    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert", "unread_count", "voip_token", "approximate")
     class Alert(_message.Message):
         __slots__ = ("sender_id", "group_id", "content_type", "message_id", "revision")
         SENDER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -955,6 +955,7 @@ class PushEntry(_message.Message):
     ALERT_FIELD_NUMBER: _ClassVar[int]
     UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
     VOIP_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    APPROXIMATE_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     token: PushToken
@@ -965,7 +966,8 @@ class PushEntry(_message.Message):
     alert: PushEntry.Alert
     unread_count: int
     voip_token: PushToken
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ..., unread_count: _Optional[int] = ..., voip_token: _Optional[_Union[PushToken, _Mapping]] = ...) -> None: ...
+    approximate: bool
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ..., unread_count: _Optional[int] = ..., voip_token: _Optional[_Union[PushToken, _Mapping]] = ..., approximate: _Optional[bool] = ...) -> None: ...
 
 class LeasePushEntriesRequest(_message.Message):
     __slots__ = ("max_entries", "lease_duration", "wait", "request_id")

@@ -10,7 +10,8 @@ Each layer imports only those below it:
     messages                        sends, edits, acknowledgements and read markers
     media, groups                   media files; group membership
     accounts                        devices, sessions, contacts, blocks, settings and fan-out to users
-    history, push                   conversation history; push tokens and leases
+    push                            push tokens, leases and alerts
+    history                         conversation history
     queues                          the message queue of each device
     auth                            RBAC, revocations and the audit log
     core                            keys, shared rows, the command registry and cross-owner effects

@@ -87,6 +87,7 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     rows = list(islice(space.state.scan(*keys.scheduled_range(queue.key, space.clock_ms)), budget))
     for row_key, encoded in rows:
         entry = queue.unschedule(row_key, encoded)
+        entry.was_scheduled = space.level >= features.PUSH_OWNERSHIP
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
     return len(rows)

@@ -5094,7 +5094,10 @@ type PushEntry struct {
 	// ones, as in GetUnreadTotal.
 	UnreadCount uint64 `protobuf:"varint,9,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
 	// The device's VoIP token, if it has one.
-	VoipToken     *PushToken `protobuf:"bytes,10,opt,name=voip_token,json=voipToken,proto3" json:"voip_token,omitempty"`
+	VoipToken *PushToken `protobuf:"bytes,10,opt,name=voip_token,json=voipToken,proto3" json:"voip_token,omitempty"`
+	// Whether `unread_count` may include events and deleted messages of groups in other cells. This
+	// happens in a pipeline, and while such a cell is unavailable.
+	Approximate   bool `protobuf:"varint,11,opt,name=approximate,proto3" json:"approximate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5197,6 +5200,13 @@ func (x *PushEntry) GetVoipToken() *PushToken {
 		return x.VoipToken
 	}
 	return nil
+}
+
+func (x *PushEntry) GetApproximate() bool {
+	if x != nil {
+		return x.Approximate
+	}
+	return false
 }
 
 // Request for LeasePushEntries.
@@ -7242,8 +7252,8 @@ type PushEntry_Alert struct {
 	GroupId string `protobuf:"bytes,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// Type of the message content.
 	ContentType ContentType `protobuf:"varint,3,opt,name=content_type,json=contentType,proto3,enum=kvraft.v1.ContentType" json:"content_type,omitempty"`
-	// ID of the message. It, the sender and the content type are unset for a group message that the
-	// device's queue had no room for, if the group is in another cell.
+	// ID of the message. In an `approximate` entry, it, the sender and the content type are unset for
+	// a group message that the device's queue had no room for.
 	MessageId string `protobuf:"bytes,4,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// Revision of the message.
 	Revision      uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -7736,7 +7746,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x04kind\x18\x04 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\"f\n" +
 	"\x17DeletePushTokenResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xd8\x04\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xfa\x04\n" +
 	"\tPushEntry\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
@@ -7750,7 +7760,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\funread_count\x18\t \x01(\x04R\vunreadCount\x123\n" +
 	"\n" +
 	"voip_token\x18\n" +
-	" \x01(\v2\x14.kvraft.v1.PushTokenR\tvoipToken\x1a\xb5\x01\n" +
+	" \x01(\v2\x14.kvraft.v1.PushTokenR\tvoipToken\x12 \n" +
+	"\vapproximate\x18\v \x01(\bR\vapproximate\x1a\xb5\x01\n" +
 	"\x05Alert\x12\x1b\n" +
 	"\tsender_id\x18\x01 \x01(\tR\bsenderId\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\tR\agroupId\x129\n" +

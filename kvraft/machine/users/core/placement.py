@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD, shard_of
-from kvraft.machine.shards import SEQUENCE_FLOOR, SERVED, TABLE, first_slot, is_moving, of_row, served
+from kvraft.machine.shards import MAP, SEQUENCE_FLOOR, SERVED, TABLE, first_slot, is_moving, of_row, served
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1.cell_pb2 import ShardMap
 
 __all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "is_served", "of_row", "served", "serves", "slots_of"]
 
@@ -21,6 +22,15 @@ def is_served(state: StateReader, owner_id: str) -> bool:
     """Like `serves`, outside a command."""
     table = state.get(TABLE)
     return table is None or table[shard_of(owner_id)] in SERVED
+
+
+def in_other_cells(space: UserSpace) -> list[int]:
+    """Returns one shard of each other cell, as far as this cell knows."""
+    table, owners = space.shards, ShardMap.FromString(space.get(MAP) or b"").owners
+    by_cell = {
+        cell: shard for shard, cell in enumerate(owners[:SHARDS]) if table and table[shard] not in SERVED
+    }
+    return list(by_cell.values())
 
 
 def slots_of(shards: range) -> range:

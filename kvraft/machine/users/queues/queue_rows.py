@@ -17,7 +17,8 @@ _BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
 _BUSY_QUEUE_BYTES = _BUSY_QUEUE.size
 _PADDING = bytes(_BUSY_QUEUE_BYTES)
 # The numbers and flags in order, and the lengths of the three strings. The strings, the sources and the
-# message follow. The second flag byte holds `own_expiry` plus the length of the sources, which is even.
+# message follow. The second flag byte holds `own_expiry` in bit 0, `was_scheduled` in bit 1, and the length
+# of the sources, which is a multiple of 8.
 _ENTRY = struct.Struct("<IQQQ?BQQBBBH")
 _ENTRY_BYTES = _ENTRY.size
 
@@ -155,6 +156,8 @@ class EntryRow:
     """An encoded `Message`."""
     sources: bytes = b""
     """Whose shares of the queue it counts against (`shares`), if any."""
+    was_scheduled: bool = False
+    """Whether it was queued later than `revision`. False below feature level 3."""
 
     @staticmethod
     def decode(row: bytes) -> EntryRow:
@@ -172,7 +175,7 @@ class EntryRow:
             self.accept_ms,
             self.expire_ms,
             self.request_receipt,
-            self.own_expiry + len(self.sources),
+            self.own_expiry + 2 * self.was_scheduled + len(self.sources),
             self.body_id,
             self.dead_ms,
             self.attempts,
@@ -197,7 +200,8 @@ def decode_entry(row: bytes) -> EntryRow:
         entry.collapse_key = row[key_at:reason_at].decode()
         entry.reason = row[reason_at:message_at].decode()
     if flags > 1:
-        entry.sources = row[message_at : message_at + (flags & ~1)]
+        entry.was_scheduled = flags & 2 == 2
+        entry.sources = row[message_at : message_at + (flags & ~3)]
         message_at += len(entry.sources)
     entry.message = row[message_at:]
     return entry
