@@ -70,6 +70,9 @@ class _Sum(NamedTuple):
 class HistoryServicer(UserService):
     """Serves the history of one node."""
 
+    def _previewed(self, state: StateReader, user_id: str) -> StateReader:
+        return previews.including(state, user_id, self._node.time_ms())
+
     async def ListConversations(
         self, request: history_pb2.ListConversationsRequest, _context: Context
     ) -> history_pb2.ListConversationsResponse:
@@ -89,7 +92,7 @@ class HistoryServicer(UserService):
         unavailable: Set[int],
     ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
-        state = _Metered(previews.including(state, request.user_id))
+        state = _Metered(self._previewed(state, request.user_id))
         response = history_pb2.ListConversationsResponse(header=self._header())
         size_bytes, last = 0, b""
         views = conversations.by_activity(state, request.user_id, page.after)
@@ -133,7 +136,7 @@ class HistoryServicer(UserService):
     ) -> history_pb2.GetConversationResponse:
         user_id, group_id = request.user_id, request.group_id
         user_of(state, user_id)
-        state = previews.including(state, user_id)
+        state = self._previewed(state, user_id)
         conversation = conversations.find(state, history_rows.view_of(user_id, request.peer_id, group_id))
         if conversation is None:
             raise RequestError.of(Reason.CONVERSATION_NOT_FOUND)
@@ -158,10 +161,12 @@ class HistoryServicer(UserService):
         check_fields(request)
         await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision)
-        total = await self._read_available(partial(_add_unread, request.user_id, None))
+        total = await self._read_available(partial(_add_unread, request.user_id, self._node.time_ms(), None))
         while total.next_name:
             await asyncio.sleep(0)
-            total = await self._read_available(partial(_add_unread, request.user_id, total))
+            total = await self._read_available(
+                partial(_add_unread, request.user_id, self._node.time_ms(), total)
+            )
         return history_pb2.GetUnreadTotalResponse(
             header=self._header(), unread_count=total.unread_count, approximate=total.is_approximate
         )
@@ -188,7 +193,7 @@ class HistoryServicer(UserService):
         cells, user_id, peer_id = self._node.cells, request.user_id, request.peer_id
         if cells.serves(peer_id) or request.consistency == common_pb2.CONSISTENCY_STALE:
             return None
-        state = previews.including(self._node.state, user_id)
+        state = self._previewed(self._node.state, user_id)
         conversation = conversations.find(state, history_rows.direct(user_id, peer_id))
         last = None if conversation is None else next(conversation.entries(reverse=True), None)
         if last is None or last.accept_ms < cells.time_ms() - _SETTLED_MS:
@@ -204,7 +209,7 @@ class HistoryServicer(UserService):
     ) -> history_pb2.ListHistoryResponse:
         start = int.from_bytes(page.after) or request.from_revision
         user_of(state, request.user_id)
-        state = previews.including(state, request.user_id)
+        state = self._previewed(state, request.user_id)
         header = self._header()
         place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
         conversation = conversations.find(state, place)
@@ -232,13 +237,16 @@ def _find(
     if not unavailable or shards.of_row(place.log().thread()) not in unavailable:
         return conversations.find(state, place), False
     view = history_rows.decode_thread(state.get(place.thread()) or b"")
-    return conversations.Conversation(state, place, view, place.log(), history_rows.Thread()), True
+    conversation = conversations.Conversation(state, place, view, place.log(), history_rows.Thread())
+    return conversation if view.last_revision > view.cleared_revision else None, True
 
 
-def _add_unread(user_id: str, before: _Sum | None, state: StateReader, unavailable: Set[int]) -> _Sum:
+def _add_unread(
+    user_id: str, clock_ms: int, before: _Sum | None, state: StateReader, unavailable: Set[int]
+) -> _Sum:
     """Returns an unread total after its next step."""
     user_of(state, user_id)
-    state = _Metered(previews.including(state, user_id))
+    state = _Metered(previews.including(state, user_id, clock_ms))
     if before is None:
         stored, uncounted = unread.find(state, keys.user_key(user_id))
         before = _Sum(stored, False, uncounted, history_rows.GROUP)

@@ -102,6 +102,29 @@ def of_channel(space: UserSpace, user_id: str, source_id: str) -> Iterator[tuple
             yield _decode(row)
 
 
+def keys_of_channel(space: UserSpace, user_id: str, source_id: str) -> list[bytes]:
+    """Returns the keys of the previews that `of_channel` yields."""
+    prefix = _prefix(user_id) + shard_of(source_id).to_bytes(2)
+    return [row_key for row_key, _ in space.state.scan(prefix, prefix_end(prefix))] if space.shards else []
+
+
+def find(space: UserSpace, row_key: bytes) -> Effect:
+    """Returns the effect of a preview that exists, and counts the work."""
+    row = space.get(row_key)
+    assert row is not None, f"preview {row_key.hex()} is missing"
+    space.looked_at += _DECODING_WORK + work.of_row(row)
+    return _decode(row)[1]
+
+
+def replace(space: UserSpace, row_key: bytes, effect: Effect | None) -> None:
+    """Changes what a preview's entry will do for its user. With None, it will do nothing."""
+    row = space.get(row_key) or b""
+    if effect is None:
+        space.delete(row_key, row)
+    else:
+        space.put(row_key, row[:8] + effect.SerializeToString(deterministic=True), row)
+
+
 def are_many(state: StateReader, user_id: str) -> bool:
     """Returns whether applying a user's previews would stall the node."""
     if state.get(shards.TABLE) is None:
@@ -110,14 +133,15 @@ def are_many(state: StateReader, user_id: str) -> bool:
     return any(total > APPLIED_AT_ONCE_MAX for total in accumulate(work.of_row(row) for _, row in rows))
 
 
-def including(state: StateReader, user_id: str) -> StateReader:
-    """Returns the state as it will be once a user's previews are applied."""
+def including(state: StateReader, user_id: str, clock_ms: int = 0) -> StateReader:
+    """Returns the state as it will be once a user's previews are applied. Messages that have disappeared by
+    `clock_ms` are omitted."""
     found = of_user(state, user_id)
     if not found:
         return state
     copy = _Overlay(state)
     for revision, effect in found:
-        _apply(copy, revision, effect, features.LATEST)
+        _apply(copy, revision, effect, features.LATEST, clock_ms)
     return copy
 
 
@@ -125,14 +149,14 @@ def applied(space: UserSpace, found: Iterable[tuple[int, Effect]]) -> Generator[
     """Like `including`, for a command: applies these previews at its level, in steps, and counts the work."""
     copy = _Overlay(space.state)
     for revision, effect in found:
-        space.looked_at += _apply(copy, revision, effect, space.level)
+        space.looked_at += _apply(copy, revision, effect, space.level, space.clock_ms)
         yield 0
     return copy
 
 
-def _apply(copy: _Overlay, revision: int, effect: Effect, level: int) -> int:
+def _apply(copy: _Overlay, revision: int, effect: Effect, level: int, clock_ms: int) -> int:
     """Returns the work."""
-    space = UserSpace(KvSpace(copy, revision), effect.clock_ms, Touched(), level)
+    space = UserSpace(KvSpace(copy, revision), max(clock_ms, effect.clock_ms), Touched(), level)
     space.shards = copy.get(shards.TABLE)
     for _ in effects.receive(space, effect, revision):
         pass

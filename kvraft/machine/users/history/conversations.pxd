@@ -12,6 +12,7 @@ cdef class Conversation:
     cdef public Place log_place
     cdef public Thread log
 
+    cpdef floor_revision(self)
     @cython.locals(view=Thread, found=Entry)
     cpdef Entry last_entry(self, after, through)
     cpdef unread_count(self)
@@ -20,7 +21,7 @@ cdef class Conversation:
     @cython.locals(view=Thread, last=Entry)
     cpdef Entry read_through(self, revision)
 
-@cython.locals(view=Thread, log=Thread, log_place=Place)
+@cython.locals(view=Thread, log=Thread, log_place=Place, conversation=Conversation)
 cpdef Conversation find(state, Place place)
 @cython.locals(reader=Reader, writer=Writer, place=Place, conversation=Conversation)
 cpdef bytes encoded_unread(state, str user_id, bytes message)

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from itertools import islice
 
 from kvraft.machine.protowire import Reader, Writer
-from kvraft.machine.users.core import keys, placement
-from kvraft.machine.users.history import history_rows, unread
+from kvraft.machine.users.core import conversation_rows, keys, placement
+from kvraft.machine.users.history import gaps, history_rows, unread, versions
 from kvraft.machine.users.history.history_rows import (
     ENTRY,
     MARKER,
@@ -43,9 +43,21 @@ class Conversation:
     def entries(
         self, after: int = 0, through: int | None = None, *, reverse: bool = False
     ) -> Iterator[Entry]:
-        """Yields the visible entries with `after` < revision <= `through`."""
-        after = max(after, self.log.floor_revision())
-        through = self.view.last_revision if through is None else min(through, self.view.last_revision)
+        """Yields the visible entries with `after` < revision <= `through`, each in the user's version."""
+        for entry in self._stored(
+            after, self.view.last_revision if through is None else through, reverse=reverse
+        ):
+            yield self._as_seen(entry)
+
+    def _as_seen(self, entry: Entry) -> Entry:
+        return versions.as_seen(self.state, self.place, entry) if entry.has_versions else entry
+
+    def floor_revision(self) -> int:
+        """Returns the revision up to which the user sees no entry."""
+        return max(self.log.floor_revision(), self.view.cleared_revision)
+
+    def _stored(self, after: int, through: int, *, reverse: bool) -> Iterator[Entry]:
+        after, through = max(after, self.floor_revision()), min(through, self.view.last_revision)
         if after >= through:
             return
         for span in self._spans(after, through, reverse=reverse):
@@ -54,13 +66,14 @@ class Conversation:
                 yield decode_entry(row[0], row[1])
 
     def last_entry(self, after: int, through: int) -> Entry | None:
-        """Returns the last of `entries`. It needs no scan if `through` names one in the current span."""
+        """Returns the last of `entries` as it is stored, which may be a version that the user must not see.
+        It needs no scan if `through` names an entry in the current span."""
         view = self.view
         through = min(through, view.last_revision)
-        if through <= max(after, self.log.floor_revision()):
+        if through <= max(after, self.floor_revision()):
             return None
         found = find_entry(self.state, self.log_place, through) if through > view.after_revision else None
-        return next(self.entries(after, through, reverse=True), None) if found is None else found
+        return next(self._stored(after, through, reverse=True), None) if found is None else found
 
     def _spans(self, after: int, through: int, *, reverse: bool) -> Iterator[Span]:
         """Yields the spans that may have entries in that range."""
@@ -103,6 +116,10 @@ class Conversation:
             if not 0 < messages_from <= first + 1:
                 rows = self.state.scan(*self.log_place.between(SILENT, first, span.last_number))
                 skipped = len(list(islice(rows, skipped_left)))
+            if self.log.vanished:
+                lengths = gaps.lengths(self.state, self.log_place, first, span.last_number)
+                missing = list(islice(lengths, skipped_left - skipped))
+                count, skipped_left = count - sum(missing), skipped_left - len(missing)
             spans_left, skipped_left = spans_left - 1, skipped_left - skipped
             count += span.last_number - first - skipped
         return count, spans_left > 0 and skipped_left > 0
@@ -126,14 +143,19 @@ class Conversation:
     def summary(self) -> history_pb2.Conversation:
         """Returns the conversation as it is listed."""
         last = find_entry(self.state, self.log_place, self.view.last_revision)
-        summary = history_pb2.Conversation(
-            last_entry=None if last is None else shown(last),
+        if last is None and self.log.vanished:
+            last = self.last_entry(0, self.view.last_revision)
+        peer_id, group_id = conversation_rows.ids_of(self.place.name)
+        return history_pb2.Conversation(
+            peer_id=peer_id or None,
+            group_id=group_id or None,
+            last_entry=None if last is None else shown(self._as_seen(last)),
             unread_count=self.unread_count(),
             read_revision=self.view.read_revision,
+            settings=conversation_rows.find(
+                self.state, keys.owner_of_row(self.place.owner), peer_id, group_id
+            ),
         )
-        name = self.place.name
-        setattr(summary, "group_id" if name.startswith(history_rows.GROUP) else "peer_id", name[1:].decode())
-        return summary
 
 
 def find(state: StateReader, place: Place) -> Conversation | None:
@@ -148,9 +170,10 @@ def find(state: StateReader, place: Place) -> Conversation | None:
         if log_row is None:
             return None
         log = decode_thread(log_row)
-    if view.last_revision <= log.floor_revision():
+    conversation = Conversation(state, place, view, log_place, log)
+    if view.last_revision <= conversation.floor_revision():
         return None
-    return Conversation(state, place, view, log_place, log)
+    return None if log.vanished and conversation.last_entry(0, view.last_revision) is None else conversation
 
 
 def encoded_unread(state: StateReader, user_id: str, message: bytes) -> bytes:

@@ -12,10 +12,12 @@ from kvraft.machine import features
 from kvraft.machine.users.core import effects, keys, previews, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import removals, retention, unread
+from kvraft.machine.users.history import conversations, eviction, removals, retention, sizes, threads, unread
 from kvraft.machine.users.history.history_rows import (
+    COUNTED,
     ENTRY,
     EVENT,
+    GROUP,
     MESSAGE,
     SILENT,
     SPAN,
@@ -44,11 +46,14 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     row_key = place.thread()
     previous = space.get(row_key)
     thread = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
-    if thread.floor_number and effect.revision <= thread.trimmed_revision:
+    if thread.floor_number and effect.revision <= thread.floor_revision():
         removals.report(space, place, effect.revision, effect.message.encoded)
         return
     _move_to_front(space, place, thread, effect.revision, effect.arrival_revision)
-    last_number = thread.last_number
+    last_number, blocks = thread.last_number, thread.blocks()
+    if is_own and not thread.is_known and space.level >= features.FAIR_SHARES:
+        sizes.make_known(space, place, thread)
+        blocks = 0  # all of them are new to its pool
     number = _append(space, place, thread, retention.of_user(user), MESSAGE, effect)
     if is_own:
         is_shifted = thread.seen_number >= number and thread.last_number > last_number
@@ -57,6 +62,10 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     else:
         unread.add(space, place, thread, thread.last_number - last_number)
     space.put(row_key, thread.encode(), previous)
+    if 0 < effect.message.disappear_ms <= space.clock_ms:  # it was delayed in another cell
+        retention.catch_up(space, place)
+    elif thread.blocks() > blocks:
+        eviction.enforce(space, place, has_grown=True)
 
 
 @effects.handler("keep_for_sender", for_users=True)
@@ -71,12 +80,18 @@ def add_to_group(space: UserSpace, effect: Effect) -> None:
     place, kind = group_log(group_id), EVENT if effect.message.content_type == CONTENT_TYPE_EVENT else MESSAGE
     previous = space.get(place.thread())
     log = Thread() if previous is None else decode_thread(previous)
+    blocks = log.blocks()
     order.log_number = _append(space, place, log, retention.of_group(space.state, group_id), kind, effect)
     order.log_floor_revision = log.floor_revision()
     if space.level >= features.UNREAD_COUNTS:
-        log.messages_from = log.last_number + 1 if kind == EVENT else log.messages_from or log.last_number
+        is_lasting = kind == MESSAGE and not effect.message.disappear_ms
+        log.messages_from = log.messages_from or log.last_number if is_lasting else log.last_number + 1
         order.log_messages_from = max(log.messages_from, log.floor_number + 1)
     space.put(place.thread(), log.encode(), previous)
+    if log.blocks() > blocks:
+        eviction.enforce(space, place, has_grown=True)
+        if space.get(place.thread()) is None:  # the message alone exceeds the quota
+            order.log_number = 0
 
 
 def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: bool) -> None:
@@ -127,6 +142,29 @@ def note_deletion_in_view(space: UserSpace, user_id: str, group_id: str, revisio
         space.put(row_key, view.encode(), previous)
 
 
+def clear(space: UserSpace, place: Place, through: int) -> int:
+    """Hides a user's entries up to a revision, and returns that of the last one, or 0. Those of a direct
+    conversation are then deleted by its timer. To clear part of a group, `space.foreign` needs its log."""
+    previous = space.get(place.thread())
+    view = decode_thread(previous or b"")
+    number, revision = view.last_number, view.last_revision
+    if through < revision:
+        conversation = conversations.find(space.foreign, place)
+        last = None if conversation is None else conversation.last_entry(0, through)
+        number, revision = (0, 0) if last is None else (last.number, last.revision)
+    if previous is None or revision <= view.floor_revision():
+        return 0
+    view.cleared_revision = revision
+    if place.name.startswith(GROUP):
+        view.seen_number = max(view.seen_number, number)
+        space.put(place.thread(), view.encode(), previous)
+    else:
+        unread.add(space, place, view, -unread.through(space.state, place, view, number))
+        view.floor_number = max(view.floor_number, number)
+        threads.wake(space, place, view, previous)
+    return revision
+
+
 def _new_view(space: UserSpace, user_id: str, place: Place) -> Thread:
     marker = None if space.shards is None else space.get(previews.marker_key(user_id, place.name))
     if marker is not None:
@@ -150,10 +188,13 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
     """Adds an entry at the revision of the command that accepted it, and returns its number."""
     age_ms, count = limits
     revision, number = effect.revision, log.last_number + 1
+    size_bytes = sizes.ENTRY_BYTES + len(effect.message.encoded)
     if not log.last_number:
         log.trimmed_revision = revision - 1
         log.due_ms = effect.clock_ms + age_ms
         timers.put(space, log.due_ms, TIMER, place.thread())
+        if space.level >= features.FAIR_SHARES:
+            log.sized_from, size_bytes = COUNTED, size_bytes + sizes.THREAD_BYTES
     is_numbered = True
     if revision > log.last_revision:
         log.last_revision = revision
@@ -169,7 +210,16 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
     space.put(place.key(ENTRY, revision), row, None)
     if kind != MESSAGE:
         space.put(place.key(SILENT, number), keys.NO_ROW, None)
-    if log.last_number - log.floor_number + log.unnumbered > count:
+    if log.is_sized(revision):
+        sizes.add(space, place, log, size_bytes)
+    if disappear_ms := effect.message.disappear_ms:
+        space.put(place.disappearing(disappear_ms, revision), keys.NO_ROW, None)
+        if disappear_ms < log.due_ms:
+            # An earlier timer could hide an uncounted log from `quota_sweep`.
+            threads.reschedule(
+                space, place, log, disappear_ms if log.sized_from == COUNTED else space.clock_ms
+            )
+    if log.last_number - log.floor_number + log.unnumbered - log.vanished > count:
         retention.trim(space, place, log, limits, 1)
     return number
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.invariants import (
     COUNTER_LAW,
@@ -10,8 +12,22 @@ from kvraft.machine.users.core.invariants import (
     UNREADABLE_ROW,
     Report,
 )
-from kvraft.machine.users.history import history_rows, unread
-from kvraft.machine.users.history.history_rows import ENTRY, GROUP, MARKER, SILENT, SPAN, Place, Thread
+from kvraft.machine.users.history import gaps, history_rows, sizes, unread, versions
+from kvraft.machine.users.history.history_rows import (
+    DISAPPEARING,
+    ENTRY,
+    GAP,
+    GROUP,
+    MARKER,
+    MEMBERSHIPS,
+    MISSED,
+    SILENT,
+    SPAN,
+    VERSION,
+    VERSIONS,
+    Place,
+    Thread,
+)
 from kvraft.v1 import message_pb2
 
 
@@ -35,6 +51,11 @@ class HistoryCheck:
         """Entries that need a SILENT row, less the rows seen."""
         self._unread = 0
         """The stored counts of the threads so far."""
+        self._blocks = [0, 0]
+        """The same for their sizes, by pool."""
+        self._counts = Counter[bytes]()
+        """Of the current thread, by tag: rows that its entries need, less those seen."""
+        self._size_bytes = self._vanished = 0
 
     def row(self, rest: bytes, row: bytes) -> None:
         """Checks a row whose key continues with `rest` after the owner's prefix."""
@@ -54,6 +75,15 @@ class HistoryCheck:
         elif rest == history_rows.UNREAD:
             total = unread.find(self._report.state, self._owner)[0]
             self._report.compare(self.subject, "the unread total", total, self._unread)
+        elif rest.startswith(history_rows.RANKS):
+            place = sizes.ranked(self._owner, self._owner + rest)[1]
+            log = history_rows.decode_thread(self._report.state.get(place.thread()) or b"")
+            if not log.size_bytes or sizes.rank_key(place, log, log.blocks()) != self._owner + rest:
+                self._found(MISPLACED_INDEX, place, "is indexed under a size that it does not have")
+        elif rest == history_rows.USAGE:
+            pools = sizes.usage(self._report.state, self._owner)
+            for pool, stored, actual in zip(("strangers'", "known"), pools, self._blocks, strict=True):
+                self._report.compare(self.subject, f"the size of {pool} conversations", stored, actual)
         else:
             self._report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
@@ -63,7 +93,24 @@ class HistoryCheck:
             self._found(COUNTER_LAW, self._place, "its index of deleted messages and events is inconsistent")
         if self._place is not None and self._thread and self._thread.unnumbered != self._unnumbered:
             self._found(COUNTER_LAW, self._place, "its count of late entries is wrong")
+        if self._place is not None and self._thread and not self._place.name.startswith(GROUP):
+            self._finish_log(self._place, self._thread)
         self._place, self._last_number, self._silent, self._unnumbered = None, 0, 0, 0
+        self._size_bytes = self._vanished = 0
+        self._counts.clear()
+
+    def _finish_log(self, place: Place, log: Thread) -> None:
+        size_bytes = self._size_bytes + (sizes.THREAD_BYTES if log.sized_from else 0)
+        if log.size_bytes != size_bytes:
+            self._found(
+                COUNTER_LAW, place, f"stores a size of {log.size_bytes} bytes instead of {size_bytes}"
+            )
+        if log.vanished != self._vanished:
+            self._found(COUNTER_LAW, place, "its count of disappeared entries is wrong")
+        if self._counts[DISAPPEARING]:
+            self._found(MISPLACED_INDEX, place, "its index of disappearing entries is inconsistent")
+        if self._counts[VERSIONS] or self._counts[VERSION]:
+            self._found(DANGLING_REFERENCE, place, "its earlier versions do not match its entries")
 
     def _head(self, place: Place, thread: Thread) -> None:
         state = self._report.state
@@ -78,10 +125,18 @@ class HistoryCheck:
                 actual = unread.count(state, place, thread.unread_after(), thread.last_number)
             if thread.unread != actual:
                 self._found(COUNTER_LAW, place, f"stores {thread.unread} unread messages instead of {actual}")
+            self._blocks[thread.is_known] += thread.blocks()
+            indexes = sizes.rank_key(place, thread, thread.blocks()), self._owner + history_rows.USAGE
+            if thread.size_bytes and None in map(state.get, indexes):
+                self._found(MISPLACED_INDEX, place, "is not charged to its user")
         if not place.name.startswith(GROUP):
             last_key = place.key(ENTRY, thread.last_revision)
             last = state.get(last_key)
-            if last is None or history_rows.decode_entry(last_key, last).number != thread.last_number:
+            if last is None:
+                is_right = state.get(place.key(GAP, thread.last_number)) is not None
+            else:
+                is_right = history_rows.decode_entry(last_key, last).number == thread.last_number
+            if not is_right:
                 self._found(COUNTER_LAW, place, f"its last entry is not number {thread.last_number}")
 
     def _thread_row(self, place: Place, tag: bytes, row_key: bytes, row: bytes) -> None:
@@ -98,26 +153,46 @@ class HistoryCheck:
         elif tag == SPAN:
             if history_rows.decode_span(row).last_revision != keys.seq_of_row(row_key):
                 self._found(MISPLACED_INDEX, place, "has a span under the wrong revision")
-        elif tag != MARKER:
+        elif tag == GAP:
+            self._vanished += keys.seq_of_row(row_key) - int.from_bytes(row)
+        elif tag in (DISAPPEARING, VERSIONS, VERSION):
+            self._counts[tag] -= 1
+        elif tag not in (MARKER, MEMBERSHIPS, MISSED):
             self._found(UNREADABLE_ROW, place, f"row {row_key.hex()} has an unknown kind")
 
     def _entry(self, place: Place, entry: history_rows.Entry) -> None:
         self._silent += entry.kind != history_rows.MESSAGE and entry.is_numbered
         self._unnumbered += not entry.is_numbered
         previous, self._last_number = self._last_number, entry.number
-        message_pb2.Message.FromString(entry.message)
-        log = self._thread
+        message, log = message_pb2.Message.FromString(entry.message), self._thread
         if log is None:
             return
+        self._derived_rows(place, log, entry, message)
+        previous = max(previous, log.floor_number)
+        if log.vanished:
+            previous += sum(gaps.lengths(self._report.state, place, previous, entry.number))
         if entry.kind != history_rows.MESSAGE and 0 < log.messages_from <= entry.number:
             self._found(COUNTER_LAW, place, f"counts the entry at revision {entry.revision} as a message")
         if not log.trimmed_revision < entry.revision <= log.last_revision:
             self._found(COUNTER_LAW, place, f"has an entry at revision {entry.revision}, outside its range")
-        elif (
-            entry.revision > log.cleared_revision
-            and entry.number != max(previous, log.floor_number) + entry.is_numbered
-        ):
+        elif entry.revision > log.cleared_revision and entry.number != previous + entry.is_numbered:
             self._found(COUNTER_LAW, place, f"lacks the entry before revision {entry.revision}")
+
+    def _derived_rows(
+        self, place: Place, log: Thread, entry: history_rows.Entry, message: message_pb2.Message
+    ) -> None:
+        state = self._report.state
+        if log.is_sized(entry.revision):
+            self._size_bytes += sizes.of_entry(state, place, entry)
+        if entry.has_versions:
+            self._counts[VERSIONS] += 1
+            self._counts[VERSION] += len(versions.listed(state, place, entry.revision)[:-1])
+        if message.HasField("disappear_time"):
+            self._counts[DISAPPEARING] += 1
+            if state.get(place.disappearing(message.disappear_time.ToMilliseconds(), entry.revision)) is None:
+                self._found(
+                    MISPLACED_INDEX, place, f"will keep the entry at revision {entry.revision} too long"
+                )
 
     def _found(self, law: str, place: Place, detail: str) -> None:
         name = place.name[1:].decode(errors="replace")

@@ -6,11 +6,13 @@ cdef Py_ssize_t _ENTRY_BYTES, _THREAD_BYTES
 cdef class Thread:
     cdef public object last_number, last_revision, due_ms, trimmed_revision, seen_number, read_revision
     cdef public object floor_number, cleared_revision, after_number, after_revision, active_revision, unnumbered
-    cdef public object unread, messages_from
+    cdef public object unread, messages_from, size_bytes, sized_from, is_known, rank_revision, vanished
 
     cpdef listed_revision(self)
     cpdef floor_revision(self)
     cpdef unread_after(self)
+    cpdef blocks(self)
+    cpdef bint is_sized(self, revision) except -1
     cpdef bytes encode(self)
 
 cpdef Thread decode_thread(bytes row)
@@ -19,7 +21,7 @@ cpdef Thread decode_thread(bytes row)
 cdef class Entry:
     cdef public object revision, number, accept_ms, kind
     cdef public bytes message
-    cdef public bint is_numbered
+    cdef public bint is_numbered, has_versions
 
 cpdef bytes encode_entry(number, accept_ms, kind, bytes message, bint is_numbered=*)
 cpdef Entry decode_entry(bytes row_key, bytes row)

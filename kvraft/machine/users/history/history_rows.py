@@ -7,11 +7,19 @@ one `Thread` row is both its log and its view. A group has one log, and each mem
     04 <S> 01 <user> 00 a <revision> <name>     the user's conversations by their last entry
     04 <S> 01 <user> 00 t <name>                a `Thread`; the name is u <peer> or g <group>
     04 <S> 01 <user> 00 h <name> 00             its rows, followed by
+                                    d <time> <revision>     an entry that disappears
                                     e <revision>    an entry of the log
+                                    g <number>      a run of entries that have disappeared (`gaps`)
+                                    m               a view's ended memberships (`versions`)
+                                    o <revision>    when a view missed the edits of an entry
                                     r <user>        another participant's read marker
                                     s <revision>    an earlier `Span` of a view, by its last entry
+                                    v <revision>    the list of an entry's versions
+                                    w <revision>    the earlier version that this revision wrote
                                     x <number>      an entry that never counts as unread
     04 <S> 01 <user> 00 u                       the sum of their stored unread counts (`unread`)
+    04 <S> 01 <user> 00 ub                      the size of their direct conversations (`sizes`)
+    04 <S> 01 <user> 00 ur <pool 1> <size> <revision> <name>    those conversations by size
     04 <S> 07 <group> 00 t, h 00                the same for the log of a group, with an empty name
 """
 
@@ -27,14 +35,22 @@ from kvraft.machine.users.core import keys
 TIMER = b"h"
 DIRECT, GROUP = b"u", b"g"
 ACTIVITY, THREAD, ROWS, UNREAD = b"a", b"t", b"h", b"u"
+USAGE, RANKS = b"ub", b"ur"
 ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
+DISAPPEARING, GAP = b"d", b"g"
+MEMBERSHIPS, MISSED, VERSIONS, VERSION = b"m", b"o", b"v", b"w"
+
+BLOCK_BYTES = 1024
+"""The unit in which a log is charged to a quota."""
+COUNTED = 1
+"""`Thread.sized_from` of a log whose size is known."""
 
 MESSAGE, EVENT, DELETED = range(3)
 """Kinds of entries."""
-_UNNUMBERED = 0x80
+_UNNUMBERED, _HAS_VERSIONS = 0x80, 0x40
 
 # Little-endian, with the fields that are usually 0 last: trailing zeros are omitted.
-_THREAD = struct.Struct("<14Q")
+_THREAD = struct.Struct("<16Q?QQ")
 _THREAD_BYTES = _THREAD.size
 _ENTRY = struct.Struct("<QQB")
 _ENTRY_BYTES = _ENTRY.size
@@ -59,7 +75,7 @@ class Thread:
     floor_number: int = 0
     """Log: the entries up to this number are no longer visible."""
     cleared_revision: int = 0
-    """Log: the entries up to this revision belong to a deleted group, and are being deleted."""
+    """The entries up to this revision are hidden. A log's are being deleted."""
     after_number: int = 0
     after_revision: int = 0
     """View: the start of its current span."""
@@ -70,8 +86,18 @@ class Thread:
     unread: int = 0
     """Direct conversation: its unread count, or 0 if it is not counted yet (`unread`)."""
     messages_from: int = 0
-    """Group: every entry from this number on is a message, so they can be counted without reading them. 0 if
-    unknown. A view has the value of the log as of its last entry."""
+    """Group: every entry from this number on is a lasting message, so they can be counted without reading
+    them. 0 if unknown. A view has the value of the log as of its last entry."""
+    size_bytes: int = 0
+    """Log: its size for the quota (`sizes`)."""
+    sized_from: int = 0
+    """Log: `size_bytes` covers the entries from this revision on; 0 if it covers none."""
+    is_known: bool = False
+    """Direct conversation: whether its peer is not a stranger."""
+    rank_revision: int = 0
+    """Direct conversation: when it took its position in the index by size."""
+    vanished: int = 0
+    """Log: the total length of its `gaps`."""
 
     def listed_revision(self) -> int:
         """Returns the position of a view in the conversation list."""
@@ -84,6 +110,14 @@ class Thread:
     def unread_after(self) -> int:
         """Returns the number after which the messages of a direct conversation are unread."""
         return max(self.seen_number, self.floor_number)
+
+    def blocks(self) -> int:
+        """Returns the size of a log in blocks."""
+        return (self.size_bytes + BLOCK_BYTES - 1) // BLOCK_BYTES
+
+    def is_sized(self, revision: int) -> bool:
+        """Returns whether the size of a log covers the entry at a revision."""
+        return 0 < self.sized_from <= revision
 
     def encode(self) -> bytes:
         """Returns the row."""
@@ -102,17 +136,26 @@ class Thread:
             self.unnumbered,
             self.unread,
             self.messages_from,
+            self.size_bytes,
+            self.sized_from,
+            self.is_known,
+            self.rank_revision,
+            self.vanished,
         ).rstrip(b"\0")
 
 
 def decode_thread(row: bytes) -> Thread:
     """Decodes a row. Raises struct.error."""
-    last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain = (
-        _THREAD.unpack(row.ljust(_THREAD_BYTES, b"\0"))
-    )
+    # fmt: off
+    (
+        last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain,
+        size, sized, known, ranked, vanished,
+    ) = _THREAD.unpack(row.ljust(_THREAD_BYTES, b"\0"))
     return Thread(
-        last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain
+        last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain,
+        size, sized, known, ranked, vanished,
     )
+    # fmt: on
 
 
 class Span(NamedTuple):
@@ -151,6 +194,13 @@ class Entry:
     is_numbered: bool = True
     """False for a user's own message that arrived after later ones. It repeats the number before it, and has
     no SILENT row, because it is never unread."""
+    has_versions: bool = False
+    """Whether earlier versions of the message are kept."""
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        kind = self.kind | _HAS_VERSIONS if self.has_versions else self.kind
+        return encode_entry(self.number, self.accept_ms, kind, self.message, self.is_numbered)
 
 
 def encode_entry(number: int, accept_ms: int, kind: int, message: bytes, is_numbered: bool = True) -> bytes:
@@ -162,7 +212,8 @@ def decode_entry(row_key: bytes, row: bytes) -> Entry:
     """Decodes a row. Raises struct.error."""
     number, accept_ms, kind = _ENTRY.unpack_from(row)
     revision, message = keys.seq_of_row(row_key), row[_ENTRY_BYTES:]
-    return Entry(revision, number, accept_ms, kind & ~_UNNUMBERED, message, kind < _UNNUMBERED)
+    is_numbered, has_versions = kind < _UNNUMBERED, kind & _HAS_VERSIONS != 0
+    return Entry(revision, number, accept_ms, kind % _HAS_VERSIONS, message, is_numbered, has_versions)
 
 
 @dataclass
@@ -197,6 +248,10 @@ class Place:
         prefix = self.prefix(tag)
         return prefix, prefix_end(prefix)
 
+    def disappearing(self, due_ms: int, revision: int) -> bytes:
+        """Returns the key of an entry in the index by disappear time."""
+        return self.key(DISAPPEARING, due_ms) + _U64.pack(revision)
+
     def marker(self, user_id: str) -> bytes:
         """Returns the key of a participant's read marker."""
         return self.prefix(MARKER) + user_id.encode()
@@ -229,12 +284,13 @@ def view_of(user_id: str, peer_id: str, group_id: str) -> Place:
 
 def is_entry(row_key: bytes) -> bool:
     """Returns whether any row of the state is an entry of a log."""
-    return (
-        row_key[-_U64.size - 2 : -_U64.size] == b"\0" + ENTRY
-        and row_key.startswith(keys.OWNED[0])
-        and row_key[3] in (keys.RowKind.USER, keys.RowKind.GROUP_HISTORY)
-        and row_key.startswith(ROWS, len(keys.owner_prefix(row_key)))
-    )
+    if not row_key.startswith(keys.OWNED[0]) or row_key[3] not in (
+        keys.RowKind.USER,
+        keys.RowKind.GROUP_HISTORY,
+    ):
+        return False
+    rest = row_key[len(keys.owner_prefix(row_key)) :]
+    return rest.startswith(ROWS) and rest.partition(b"\0")[2].startswith(ENTRY)
 
 
 def place_of(thread_key: bytes) -> Place:

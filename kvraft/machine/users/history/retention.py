@@ -1,4 +1,4 @@
-"""Deletion of history by age and count.
+"""Deletion of history by age, count and disappear time.
 
 An append deletes the oldest entry if the log is too long. Everything else is done in bounded steps by the
 thread's timer, which may fire early but never late. A thread is deleted with its last entry.
@@ -12,16 +12,15 @@ from itertools import islice
 
 from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine import work
 from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows, removals, unread
+from kvraft.machine.users.history import eviction, gaps, history_rows, removals, sizes, threads
 from kvraft.machine.users.history.history_rows import (
+    COUNTED,
     ENTRY,
     GROUP,
-    MESSAGE,
-    SILENT,
+    MISSED,
     SPAN,
     TIMER,
     Place,
@@ -61,30 +60,18 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
     """Deletes up to `entries_max` entries that exceed the limits. Returns when the next one does, or 0 if the
     log is empty."""
     age_ms, count = limits
-    bounds = place.between(ENTRY, log.trimmed_revision, log.last_revision)
-    doomed: list[tuple[history_rows.Entry, bytes, bytes]] = []
-    due_ms, unnumbered = 0, log.unnumbered
-    for row_key, row in space.state.scan(*bounds):
-        entry = history_rows.decode_entry(row_key, row)
-        remaining = log.last_number - entry.number + entry.is_numbered + unnumbered
+    while (found := removals.oldest(space, place, log)) is not None:
+        entry = found[0]
+        remaining = log.last_number - entry.number + entry.is_numbered + log.unnumbered
+        if log.vanished:
+            remaining -= log.vanished - sum(gaps.lengths(space.state, place, 0, entry.number))
         is_surplus = entry.revision <= log.cleared_revision or remaining > count
         expire_ms = space.clock_ms if is_surplus else entry.accept_ms + age_ms
-        if expire_ms > space.clock_ms or len(doomed) == entries_max:
-            due_ms = max(expire_ms, space.clock_ms)
-            break
-        doomed.append((entry, row_key, row))
-        unnumbered -= not entry.is_numbered
-    log.unnumbered = unnumbered
-    for entry, row_key, row in doomed:
-        space.looked_at += work.of_row(row)
-        space.delete(row_key, row)
-        removals.report(space, place, entry.revision, entry.message)
-        if entry.kind != MESSAGE and entry.is_numbered:
-            space.delete(place.key(SILENT, entry.number), keys.NO_ROW)
-        if unread.is_counted(log, entry):
-            unread.add(space, place, log, -1)
-        log.trimmed_revision, log.floor_number = entry.revision, max(log.floor_number, entry.number)
-    return due_ms
+        if expire_ms > space.clock_ms or not entries_max:
+            return max(expire_ms, space.clock_ms)
+        removals.remove_oldest(space, place, log, *found)
+        entries_max -= 1
+    return 0
 
 
 def recheck(space: UserSpace, place: Place, *, clear: bool = False, seen: bytes | None = None) -> None:
@@ -98,9 +85,14 @@ def recheck(space: UserSpace, place: Place, *, clear: bool = False, seen: bytes 
     if clear:
         log.cleared_revision, log.floor_number = log.last_revision, log.last_number
     elif seen and (displaced := history_rows.decode_thread(seen).trimmed_revision) > log.trimmed_revision:
-        log.cleared_revision = displaced
-    timers.delete(space, log.due_ms, TIMER, place.thread())
-    _store(space, place, log, space.clock_ms, previous)
+        log.cleared_revision = max(log.cleared_revision, displaced)
+    threads.wake(space, place, log, previous)
+
+
+def catch_up(space: UserSpace, place: Place) -> None:
+    """Fires the timer of a log now."""
+    timers.delete(space, threads.load(space, place)[0].due_ms, TIMER, place.thread())
+    _expire(space, place.thread())
 
 
 def cancel_timers(space: UserSpace, user_id: str) -> Iterator[int]:
@@ -117,25 +109,19 @@ def cancel_timers(space: UserSpace, user_id: str) -> Iterator[int]:
 
 @timers.fires(TIMER)
 def _expire(space: UserSpace, row_key: bytes) -> None:
-    place, previous = history_rows.place_of(row_key), space.get(row_key)
-    assert previous is not None, f"thread {row_key.hex()} has a timer and no row"
-    thread = history_rows.decode_thread(previous)
+    place = history_rows.place_of(row_key)
+    thread, previous = threads.load(space, place)
     if place.name.startswith(GROUP):
-        due_ms = _check_view(space, place, thread)
-    else:
-        due_ms = trim(space, place, thread, _limits_of(space, place), _ROWS_AT_ONCE)
-    _store_or_delete(space, place, thread, due_ms, previous)
-
-
-def _store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
-    if due_ms:
-        _store(space, place, thread, due_ms, previous)
+        threads.store_or_delete(space, place, thread, _check_view(space, place, thread), previous)
         return
-    if place.name:
-        space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
-    for marker_key, marker in list(space.state.scan(*place.all(history_rows.MARKER))):
-        space.delete(marker_key, marker)
-    space.delete(place.thread(), previous)
+    disappear_ms = removals.remove_disappeared(space, place, thread, _ROWS_AT_ONCE)
+    due_ms = trim(space, place, thread, _limits_of(space, place), _ROWS_AT_ONCE)
+    has_quota = sizes.quota_of(space.state, place) > 0
+    if due_ms and has_quota and thread.sized_from != COUNTED:
+        sizes.count_older(space, place, thread)
+        due_ms = due_ms if thread.sized_from == COUNTED else space.clock_ms
+    threads.store_or_delete(space, place, thread, min(due_ms, disappear_ms or due_ms), previous)
+    eviction.enforce(space, place, has_grown=False)
 
 
 def _limits_of(space: UserSpace, place: Place) -> Limits:
@@ -177,20 +163,15 @@ def _receive_floor(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
         view = history_rows.decode_thread(previous)
         timers.delete(space, view.due_ms, TIMER, place.thread())
         due_ms = _trim_view(space, place, view, effect.body.revision)
-        _store_or_delete(space, place, view, due_ms, previous)
+        threads.store_or_delete(space, place, view, due_ms, previous)
 
 
 def _trim_view(space: UserSpace, place: Place, view: Thread, floor: int) -> int:
-    """Deletes the spans whose entries are gone. Returns when to check again, or 0 if no span is left."""
-    spans = list(islice(space.state.scan(*place.between(SPAN, 0, floor)), _ROWS_AT_ONCE))
-    for row_key, row in spans:
+    """Deletes the rows whose entries are gone. Returns when to check again, or 0 if no span is left."""
+    found = (row for tag in (SPAN, MISSED) for row in space.state.scan(*place.between(tag, 0, floor)))
+    rows = list(islice(found, _ROWS_AT_ONCE))
+    for row_key, row in rows:
         space.delete(row_key, row)
-    if len(spans) == _ROWS_AT_ONCE:
+    if len(rows) == _ROWS_AT_ONCE:
         return space.clock_ms
     return 0 if view.last_revision <= floor else space.clock_ms + VIEW_CHECK_MS
-
-
-def _store(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
-    thread.due_ms = due_ms
-    timers.put(space, due_ms, TIMER, place.thread())
-    space.put(place.thread(), thread.encode(), previous)

@@ -4,12 +4,20 @@ from __future__ import annotations
 
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history, history_rows
+from kvraft.machine.users.history import (
+    conversations,
+    eviction,
+    history,
+    history_rows,
+    sizes,
+    threads,
+    versions,
+)
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
-_KEPT_WHEN_DELETED = ("message_id", "sender_id", "user_id", "group_id")
+_KEPT_WHEN_DELETED = ("message_id", "sender_id", "user_id", "group_id", "disappear_time")
 
 
 def target_of(event: message_pb2.Message) -> message_pb2.MessageEvent.Target:
@@ -34,21 +42,32 @@ def change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> No
     entry = sent_entry(space.state, log, target.revision, event.sender_id, target.message_id)
     if entry is None or entry.kind == history_rows.DELETED:
         return
-    message, kind = message_pb2.Message.FromString(entry.message), entry.kind
+    message, size_bytes = (
+        message_pb2.Message.FromString(entry.message),
+        sizes.of_entry(space.state, log, entry),
+    )
     if event.event.HasField("edited"):
         message.payload = event.payload
         message.edit_time.CopyFrom(event.edit_time)
     else:
-        kind = history_rows.DELETED
         history.note_deletion(space, log, entry)
+        versions.drop(space, log, entry)
+        entry.kind, entry.has_versions = history_rows.DELETED, False
         for field, _ in message.ListFields():
             if field.name not in _KEPT_WHEN_DELETED:
                 message.ClearField(field.name)
         if entry.is_numbered:
             space.put(log.key(history_rows.SILENT, entry.number), keys.NO_ROW, None)
-    row_key, encoded = (
-        log.key(history_rows.ENTRY, entry.revision),
-        message.SerializeToString(deterministic=True),
-    )
-    row = history_rows.encode_entry(entry.number, entry.accept_ms, kind, encoded, entry.is_numbered)
-    space.put(row_key, row, space.get(row_key))
+    entry.message = message.SerializeToString(deterministic=True)
+    row_key = log.key(history_rows.ENTRY, entry.revision)
+    space.put(row_key, entry.encode(), space.get(row_key))
+    _resize(space, log, entry.revision, sizes.of_entry(space.state, log, entry) - size_bytes)
+
+
+def _resize(space: UserSpace, place: Place, revision: int, change: int) -> None:
+    log, previous = threads.load(space, place)
+    if change and log.is_sized(revision):
+        sizes.add(space, place, log, change)
+        space.put(place.thread(), log.encode(), previous)
+        if change > 0:
+            eviction.enforce(space, place, has_grown=True)

@@ -14,6 +14,7 @@ from itertools import islice
 from kvraft.machine import features
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import gaps
 from kvraft.machine.users.history.history_rows import (
     DIRECT,
     MESSAGE,
@@ -44,7 +45,7 @@ def count(state: StateReader, place: Place, after: int, through: int) -> int:
     messages = max(0, through - after)
     for _ in state.scan(*place.between(SILENT, after, through)) if messages else ():
         messages -= 1
-    return messages
+    return messages - sum(gaps.lengths(state, place, after, through))
 
 
 def catch_up(space: UserSpace, owner: bytes) -> None:

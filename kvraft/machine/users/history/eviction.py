@@ -1,0 +1,72 @@
+"""Keeps history within its quotas by removing the oldest entries.
+
+A group loses its own oldest entries. A user loses those of one conversation in the pool that is full
+(`sizes`), so strangers never displace a known conversation.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from kvraft.machine.users.core import timers
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import quota_sweep, removals, sizes, threads
+from kvraft.machine.users.history.history_rows import (
+    BLOCK_BYTES,
+    COUNTED,
+    TIMER,
+    Place,
+    Thread,
+    decode_thread,
+)
+
+WORK_MAX = 6_000
+"""Of one call: more than the largest message needs to displace the smallest ones. A timer continues."""
+_OWN_SHARE = 4
+"""A conversation that has this fraction of the quota grows only at its own expense."""
+
+
+def enforce(space: UserSpace, place: Place, *, has_grown: bool) -> None:
+    """Brings the owner of a log within the quota. The caller must have written the log, and any of the
+    owner's logs may be changed or deleted."""
+    quota_sweep.note_write(space)
+    quota, work_max = sizes.quota_of(space.state, place), space.work + WORK_MAX
+    while quota and (victim := _victim(space, place, quota, has_grown=has_grown)) is not None:
+        log, previous = threads.load(space, victim)
+        if space.work >= work_max:
+            threads.wake(space, victim, log, previous)
+            return
+        if log.sized_from != COUNTED:  # it may turn out to be known
+            sizes.count_older(space, victim, log)
+        elif victim.name and not log.is_known and sizes.is_with_contact(space.state, victim):
+            sizes.make_known(space, victim, log)
+        elif not _free_block(space, victim, log):
+            timers.delete(space, log.due_ms, TIMER, victim.thread())
+            threads.store_or_delete(space, victim, log, 0, previous)
+            continue
+        space.put(victim.thread(), log.encode(), previous)
+
+
+def _victim(space: UserSpace, place: Place, quota: int, *, has_grown: bool) -> Place | None:
+    is_known = sizes.full_pool(space.state, place.owner, quota) if place.name else False
+    if is_known is None:
+        return None
+    own = decode_thread(space.get(place.thread()) or b"")
+    if not place.name:
+        return place if own.blocks() * BLOCK_BYTES > quota else None
+    if has_grown and own.is_known == is_known and own.size_bytes > quota // _OWN_SHARE:
+        return place
+    (size, first), *others = islice(sizes.largest(space.state, place.owner, is_known=is_known), 2)
+    is_new = has_grown and first == place and own.last_number == 1
+    # Among equals, a new conversation replaces the previous newcomer, and the older ones stay.
+    return others[0][1] if is_new and others and others[0][0] == size else first
+
+
+def _free_block(space: UserSpace, place: Place, log: Thread) -> bool:
+    """Removes entries until the log is charged less. Returns whether any is left."""
+    blocks = log.blocks()
+    while (found := removals.oldest(space, place, log)) is not None:
+        if log.blocks() < blocks:
+            return True
+        removals.remove_oldest(space, place, log, *found)
+    return False

@@ -1,0 +1,92 @@
+"""Applies changed quotas to logs that nobody writes to.
+
+Every log has a timer. A cell walks its timer index in bounded steps, and wakes the logs that are not counted
+or whose owner exceeds a quota. It starts over when the quotas change or shards have moved.
+"""
+
+from __future__ import annotations
+
+import struct
+from hashlib import blake2b
+from itertools import islice
+
+from kvraft.machine import sweeps
+from kvraft.machine.users.core import placement, quotas, timers
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import sizes, threads
+from kvraft.machine.users.history.history_rows import (
+    BLOCK_BYTES,
+    COUNTED,
+    GROUP,
+    TIMER,
+    Place,
+    Thread,
+    place_of,
+)
+from kvraft.storage.interfaces import StateReader
+
+TIMERS_AT_ONCE = 500
+_SWEEP = "quotas"
+"""Its position is the quotas, a digest of the shard table, and a timer's key."""
+_QUOTAS = struct.Struct(">QQ")
+
+
+def _quotas(state: StateReader) -> bytes:
+    limits = quotas.of(state)
+    return _QUOTAS.pack(limits.user_history_bytes, limits.group_history_bytes)
+
+
+def _position(state: StateReader) -> tuple[bytes, bytes] | None:
+    """Returns what the sweep applies and the key at which it continues, or None if it has nothing to do."""
+    limits = _quotas(state)
+    if not any(limits) or placement.is_moving(state):
+        return None
+    subject = limits + blake2b(placement.table(state) or b"", digest_size=8).digest()
+    stored = sweeps.place(state, _SWEEP, b"")
+    start = stored[len(subject) :] if stored.startswith(subject) else timers.ALL[0]
+    return (subject, start) if start < timers.ALL[1] else None
+
+
+def is_pending(state: StateReader) -> bool:
+    """Returns whether `step` has work."""
+    return _position(state) is not None
+
+
+def note_write(space: UserSpace) -> None:
+    """Invalidates a sweep for other quotas, which may return before the next one has begun."""
+    stored = sweeps.place(space.state, _SWEEP, b"")
+    if len(stored) > 1 and not stored.startswith(_quotas(space.state)):
+        sweeps.move(space.state, _SWEEP, b"")
+
+
+def step(space: UserSpace) -> None:
+    """Examines the next timers."""
+    if (position := _position(space.state)) is None:
+        return
+    subject, start = position
+    found = list(islice(placement.served(space.state).scan(start, timers.ALL[1]), TIMERS_AT_ONCE))
+    space.looked_at += 3 * len(found)
+    for timer, _ in found:
+        due_ms, kind, row_key = timers.parts(timer)
+        if (
+            kind == TIMER
+            and due_ms > space.clock_ms
+            and not (place := place_of(row_key)).name.startswith(GROUP)
+        ):
+            log, previous = threads.load(space, place)
+            if _needs_work(space.state, place, log):
+                threads.wake(space, place, log, previous)
+    sweeps.move(
+        space.state, _SWEEP, subject + (found[-1][0] if len(found) == TIMERS_AT_ONCE else timers.ALL[1])
+    )
+
+
+def _needs_work(state: StateReader, place: Place, log: Thread) -> bool:
+    quota = sizes.quota_of(state, place)
+    if not quota or log.sized_from != COUNTED:
+        return quota > 0
+    return (
+        sizes.full_pool(state, place.owner, quota) is not None
+        if place.name
+        else log.blocks() * BLOCK_BYTES > quota
+    )

@@ -1,0 +1,151 @@
+"""The size of history, as `Quotas` count it.
+
+A log is charged in whole blocks, so that most appends change only its `Thread`. A user's direct conversations
+form two pools: *known* ones, with a contact or with a message of the user, and those of strangers. Each pool
+has a sum, and an index by approximate size.
+
+A log from below feature level 3 has no size. Once a quota applies, its timer counts it from the newest entry
+to the oldest.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+
+from kvraft.machine import sweeps
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import keys, quotas
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import versions
+from kvraft.machine.users.history.history_rows import (
+    BLOCK_BYTES,
+    COUNTED,
+    ENTRY,
+    RANKS,
+    USAGE,
+    Entry,
+    Place,
+    Thread,
+    decode_entry,
+)
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.message_pb2 import Message
+
+THREAD_BYTES, ENTRY_BYTES = 400, 100
+"""The approximate cost of a log and of an entry besides its message: keys, headers and indexes."""
+STRANGERS_SHARE = 16
+"""Known conversations leave this fraction of a quota to those of strangers."""
+_COUNTING_WORK = 500
+_RANK_BITS = 3
+_USAGE = struct.Struct(">QQ")
+_RANK = struct.Struct(">?QQ")
+
+
+def history_bytes(state: StateReader, user_id: str) -> int:
+    """Returns the size of a user's direct history, without what has not been counted yet."""
+    return sum(usage(state, keys.user_key(user_id))) * BLOCK_BYTES
+
+
+def usage(state: StateReader, owner: bytes) -> list[int]:
+    """Returns the blocks of a user's two pools, indexed by `Thread.is_known`."""
+    row = state.get(owner + USAGE)
+    return [0, 0] if row is None else list(_USAGE.unpack(row))
+
+
+def quota_of(state: StateReader, place: Place) -> int:
+    """Returns the quota of a log's owner, or 0."""
+    limits = quotas.of(state)
+    return limits.user_history_bytes if place.name else limits.group_history_bytes
+
+
+def full_pool(state: StateReader, owner: bytes, quota: int) -> bool | None:
+    """Returns the pool that must shrink for a user to be within a quota, if any."""
+    strangers, known = usage(state, owner)
+    if known * BLOCK_BYTES > quota - quota // STRANGERS_SHARE:
+        return True
+    return False if (strangers + known) * BLOCK_BYTES > quota else None
+
+
+def of_entry(state: StateReader, place: Place, entry: Entry) -> int:
+    """Returns the size of an entry with its earlier versions."""
+    earlier = versions.listed(state, place, entry.revision) if entry.has_versions else ()
+    return ENTRY_BYTES + len(entry.message) + sum(each.size_bytes for each in earlier)
+
+
+def add(space: UserSpace, place: Place, log: Thread, change: int) -> None:
+    """Changes the size of a log. The caller writes `log`."""
+    before = log.blocks()
+    log.size_bytes += change
+    if place.name and log.blocks() != before:
+        _charge(space, place, log, before, is_known=False)
+
+
+def make_known(space: UserSpace, place: Place, log: Thread) -> None:
+    """Moves a stranger's conversation to the known ones. The caller writes `log`."""
+    if log.size_bytes:
+        _charge(space, place, log, log.blocks(), is_known=True)
+    log.is_known = True
+
+
+def is_with_contact(state: StateReader, place: Place) -> bool:
+    """Returns whether the peer of a direct conversation is one of its user's contacts."""
+    return state.get(keys.contact_key(keys.owner_of_row(place.owner), place.name[1:].decode())) is not None
+
+
+def _charge(space: UserSpace, place: Place, log: Thread, before: int, *, is_known: bool) -> None:
+    blocks, pools = log.blocks(), usage(space.state, place.owner)
+    previous = _USAGE.pack(*pools) if any(pools) else None
+    pools[log.is_known] -= before
+    if is_known or _rank(blocks) != _rank(before):
+        if before:
+            space.delete(rank_key(place, log, before), keys.NO_ROW)
+        log.is_known = log.is_known or is_known or is_with_contact(space.state, place)
+        log.rank_revision = space.revision
+        if blocks:
+            space.put(rank_key(place, log, blocks), keys.NO_ROW, None)
+    pools[log.is_known] += blocks
+    if any(pools):
+        space.put(place.owner + USAGE, _USAGE.pack(*pools), previous)
+    elif previous is not None:
+        space.delete(place.owner + USAGE, previous)
+
+
+def _rank(blocks: int) -> int:
+    """Rounds down by less than 25 %, so that the index rarely changes."""
+    shift = max(0, blocks.bit_length() - _RANK_BITS)
+    return blocks >> shift << shift
+
+
+def rank_key(place: Place, log: Thread, blocks: int) -> bytes:
+    """Returns the key of a direct conversation in its user's index by size."""
+    return place.owner + RANKS + _RANK.pack(log.is_known, _rank(blocks), log.rank_revision) + place.name
+
+
+def ranked(owner: bytes, row_key: bytes) -> tuple[int, Place]:
+    """Returns the approximate size and the conversation in a `rank_key`."""
+    start = len(owner) + len(RANKS)
+    return _RANK.unpack_from(row_key, start)[1], Place(owner, row_key[start + _RANK.size :])
+
+
+def largest(state: StateReader, owner: bytes, *, is_known: bool) -> Iterator[tuple[int, Place]]:
+    """Yields a pool by descending size. Among equals, the last to reach that size comes first."""
+    prefix = owner + RANKS + bytes((is_known,))
+    for row_key, _ in state.scan(prefix, prefix_end(prefix), reverse=True):
+        yield ranked(owner, row_key)
+
+
+def count_older(space: UserSpace, place: Place, log: Thread) -> None:
+    """Counts the next entries of a log that is not counted completely. The caller writes `log`."""
+    size_bytes = 0 if log.sized_from else THREAD_BYTES
+    through = log.sized_from - 1 if log.sized_from else log.last_revision
+    rows = space.state.scan(*place.between(ENTRY, log.trimmed_revision, through), reverse=True)
+    taken, cost = sweeps.take(rows, _COUNTING_WORK)
+    entries = [decode_entry(*each) for each in taken]
+    log.sized_from = COUNTED if next(rows, None) is None else entries[-1].revision
+    space.looked_at += 2 * cost
+    user_id = keys.owner_of_row(place.owner)
+    senders = (Message.FromString(each.message).sender_id for each in entries)
+    if place.name and not log.is_known and user_id in senders:
+        make_known(space, place, log)
+    add(space, place, log, size_bytes + sum(of_entry(space.state, place, each) for each in entries))

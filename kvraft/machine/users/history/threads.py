@@ -1,0 +1,45 @@
+"""Writing and deleting a `Thread` row, together with its timer."""
+
+from __future__ import annotations
+
+from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import gaps, sizes
+from kvraft.machine.users.history.history_rows import MARKER, MEMBERSHIPS, TIMER, Place, Thread, decode_thread
+
+
+def load(space: UserSpace, place: Place) -> tuple[Thread, bytes]:
+    """Returns a thread that exists, decoded and encoded."""
+    row = space.get(place.thread())
+    assert row is not None, f"thread {place.thread().hex()} is missing"
+    return decode_thread(row), row
+
+
+def reschedule(space: UserSpace, place: Place, thread: Thread, due_ms: int) -> None:
+    """Moves the timer of a thread. The caller writes `thread`."""
+    timers.delete(space, thread.due_ms, TIMER, place.thread())
+    thread.due_ms = due_ms
+    timers.put(space, due_ms, TIMER, place.thread())
+
+
+def wake(space: UserSpace, place: Place, thread: Thread, previous: bytes) -> None:
+    """Writes a thread, and makes its timer fire at once."""
+    reschedule(space, place, thread, space.clock_ms)
+    space.put(place.thread(), thread.encode(), previous)
+
+
+def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
+    """Writes a thread that has no timer with a new one or, if `due_ms` is 0, deletes the empty thread."""
+    if due_ms:
+        thread.due_ms = due_ms
+        timers.put(space, due_ms, TIMER, place.thread())
+        space.put(place.thread(), thread.encode(), previous)
+        return
+    if place.name:
+        space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
+    for tag in (MARKER, MEMBERSHIPS):
+        for row_key, row in list(space.state.scan(*place.all(tag))):
+            space.delete(row_key, row)
+    gaps.drop(space, place, thread, thread.last_number)
+    sizes.add(space, place, thread, -thread.size_bytes)
+    space.delete(place.thread(), previous)

@@ -1,0 +1,181 @@
+"""Earlier versions of a group's edited messages, for readers who must not see a later one.
+
+A group's log is stored once, and its entries have their latest text. A user sees an edit only if they were a
+member at the time and did not block the author. Otherwise they get the last version that they could see or,
+if that is no longer kept, an earlier one.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_right
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import NamedTuple
+
+from kvraft.machine import features, work
+from kvraft.machine.users.core import group_rows, keys, placement
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history.history_rows import (
+    MEMBERSHIPS,
+    MISSED,
+    VERSION,
+    VERSIONS,
+    Entry,
+    Place,
+    decode_thread,
+    group_view,
+)
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT, BLOCK_SCOPE_DIRECT_AND_GROUPS, BlockedUser
+from kvraft.v1.message_pb2 import Message
+
+KEPT_MAX = 8
+"""Earlier versions of one message."""
+_BOUNDS_MAX = 16
+"""Revisions in a MEMBERSHIPS or MISSED row, which delimit periods."""
+_VERSION = struct.Struct("<QQI?")
+
+
+class Version(NamedTuple):
+    """An item of a VERSIONS row. The last one is the entry itself, and has no VERSION row."""
+
+    revision: int
+    write_ms: int
+    size_bytes: int = 0
+    is_needed: bool = False
+    """Whether it is likely to be the last one that somebody saw."""
+
+
+def listed(state: StateReader, log: Place, revision: int) -> list[Version]:
+    """Returns the versions of an entry, oldest first. Raises struct.error."""
+    return [Version(*each) for each in _VERSION.iter_unpack(state.get(log.key(VERSIONS, revision)) or b"")]
+
+
+def keep(space: UserSpace, log: Place, entry: Entry, author_id: str) -> bool:
+    """Keeps the text of an entry that is being edited, if a reader may need it. Returns whether the entry
+    has earlier versions."""
+    versions = listed(space.state, log, entry.revision) or [Version(entry.revision, entry.accept_ms)]
+    current = versions.pop()
+    is_wanted, is_needed = _demand(space, keys.owner_of_row(log.owner), author_id, current)
+    if is_wanted:
+        row_key = log.key(VERSION, current.revision)
+        space.put(row_key, entry.message, None)
+        versions.append(current._replace(size_bytes=len(row_key) + len(entry.message), is_needed=is_needed))
+    if len(versions) > KEPT_MAX:
+        # The original stays, because every reader of the entry may see it.
+        at = max((at for at, each in enumerate(versions) if at and not each.is_needed), default=1)
+        _delete(space, log.key(VERSION, versions.pop(at).revision))
+    if versions:
+        versions.append(Version(space.revision, space.clock_ms))
+        row_key = log.key(VERSIONS, entry.revision)
+        space.put(row_key, b"".join(_VERSION.pack(*each) for each in versions), space.get(row_key))
+    return bool(versions)
+
+
+def _demand(space: UserSpace, group_id: str, author_id: str, current: Version) -> tuple[bool, bool]:
+    """Returns whether some reader may miss an edit, and whether one is likely to have seen `current`."""
+    group = group_rows.find(space.state, group_id)
+    if group is None or group.mod_revision > current.revision:
+        return True, True
+    is_wanted = False
+    for user_id in group_rows.member_ids(space.state, group_id):
+        space.looked_at += 2
+        if not placement.serves(space, user_id):
+            is_wanted = True
+        elif (block_ms := _block_ms(space.state, user_id, author_id)) is not None:
+            if block_ms >= current.write_ms:
+                return True, True
+            is_wanted = True
+    return is_wanted, False
+
+
+def _block(state: StateReader, user_id: str, author_id: str) -> BlockedUser:
+    return BlockedUser.FromString(state.get(keys.blocked_key(user_id, author_id)) or b"")
+
+
+def _block_ms(state: StateReader, user_id: str, author_id: str) -> int | None:
+    """Returns since when a user blocks an author, if the block covers groups."""
+    block = _block(state, user_id, author_id)
+    return block.block_time.ToMilliseconds() if block.scope == BLOCK_SCOPE_DIRECT_AND_GROUPS else None
+
+
+def drop(space: UserSpace, log: Place, entry: Entry) -> None:
+    """Deletes the earlier versions of an entry."""
+    if entry.has_versions:
+        for version in listed(space.state, log, entry.revision)[:-1]:
+            _delete(space, log.key(VERSION, version.revision))
+        _delete(space, log.key(VERSIONS, entry.revision))
+
+
+def _delete(space: UserSpace, row_key: bytes) -> None:
+    row = space.get(row_key)
+    assert row is not None, f"version row {row_key.hex()} is missing"
+    space.looked_at += work.of_row(row)
+    space.delete(row_key, row)
+
+
+def note_edit(space: UserSpace, user_id: str, event: Message, edit_revision: int) -> None:
+    """Records in a member's view whether they miss the edit in an event, if a block has a bearing on that."""
+    if space.level < features.MESSAGE_LIFETIME:
+        return
+    view, revision = group_view(user_id, event.group_id), event.event.edited.revision
+    row_key = view.key(MISSED, revision)
+    bounds, block = _bounds(space.state, row_key), _block(space.state, user_id, event.sender_id)
+    if len(bounds) % 2 != (block.scope == BLOCK_SCOPE_DIRECT_AND_GROUPS):
+        bounds.append(edit_revision)
+    elif block.scope == BLOCK_SCOPE_DIRECT:
+        # An empty period marks the edit as seen, because a block keeps its time when its scope widens.
+        bounds = [*(bounds[:-2] if bounds[-2:-1] == bounds[-1:] else bounds), edit_revision, edit_revision]
+    else:
+        return
+    if len(bounds) > _BOUNDS_MAX:
+        del bounds[1:3]
+    if revision <= decode_thread(space.get(view.thread()) or b"").last_revision:
+        _put_bounds(space, row_key, bounds)
+
+
+def note_departure(space: UserSpace, user_id: str, group_id: str, join_revision: int, revision: int) -> None:
+    """Records a membership that has ended, so that the user keeps seeing the edits made during it."""
+    view = group_view(user_id, group_id)
+    if space.level >= features.MESSAGE_LIFETIME and space.get(view.thread()) is not None:
+        row_key = view.prefix(MEMBERSHIPS)
+        _put_bounds(space, row_key, [*_bounds(space.state, row_key), join_revision, revision][-_BOUNDS_MAX:])
+
+
+def _bounds(state: StateReader, row_key: bytes) -> list[int]:
+    return [each for (each,) in struct.iter_unpack(">Q", state.get(row_key) or b"")]
+
+
+def _put_bounds(space: UserSpace, row_key: bytes, bounds: Iterable[int]) -> None:
+    space.put(row_key, b"".join(each.to_bytes(8) for each in bounds), space.get(row_key))
+
+
+def as_seen(state: StateReader, view: Place, entry: Entry) -> Entry:
+    """Returns an entry that has earlier versions as the user of a view sees it."""
+    log, message = view.log(), Message.FromString(entry.message)
+    user_id = keys.owner_of_row(view.owner)
+    member = group_rows.member(state, message.group_id, user_id)
+    memberships = _bounds(state, view.prefix(MEMBERSHIPS))
+    missed = _bounds(state, view.key(MISSED, entry.revision))
+    block_ms = _block_ms(state, user_id, message.sender_id)
+
+    def is_visible(edit: Version) -> bool:
+        is_member = member is not None and member.join_revision < edit.revision
+        if not is_member and not bisect_right(memberships, edit.revision) % 2:
+            return False
+        # An edit from another shard is in the log before the view hears of it.
+        is_blocked = (
+            block_ms is not None and block_ms < edit.write_ms and edit.revision > max(missed, default=0)
+        )
+        return not is_blocked and not bisect_right(missed, edit.revision) % 2
+
+    versions = listed(state, log, entry.revision)
+    for version in filter(lambda each: each is versions[0] or is_visible(each), reversed(versions)):
+        if version is versions[-1] and version.write_ms == message.edit_time.ToMilliseconds():
+            return entry
+        if (row := state.get(log.key(VERSION, version.revision))) is not None:
+            return replace(entry, message=row)
+    # The rows of another cell changed between two reads.
+    message.ClearField("payload")
+    return replace(entry, message=message.SerializeToString())

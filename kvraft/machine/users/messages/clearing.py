@@ -1,0 +1,112 @@
+"""The command that clears a conversation for one user: their history, previews and queued copies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+
+from kvraft.api.reasons import Reason
+from kvraft.machine import work
+from kvraft.machine.plain import outgoing
+from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import fanout
+from kvraft.machine.users.core import effects, keys, previews
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.registry import Steps, command
+from kvraft.machine.users.core.rows import Device, devices_of
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import conversations, history, history_rows, removals
+from kvraft.machine.users.queues import collapse_keys, missed, queues
+from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.machine.users.queues.queued_copies import Copy
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.message_pb2 import (
+    CONTENT_TYPE_EVENT,
+    CONTENT_TYPE_RECEIPT,
+    ClearConversationRequest,
+    ClearConversationResponse,
+    Message,
+)
+
+_ALL = (1 << 64) - 1
+
+
+def _reads(request: ClearConversationRequest) -> Callable[[StateReader], None] | None:
+    def read(state: StateReader) -> None:
+        conversation = conversations.find(state, history_rows.group_view(request.user_id, request.group_id))
+        if conversation is not None:
+            conversation.last_entry(0, request.through_revision)
+
+    return read if request.group_id and request.through_revision else None
+
+
+@command("clear_conversation", work=queues.MESSAGES_MAX, reads=_reads)
+def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
+    """Removes the messages up to a revision, and notifies the user's other devices if there were any."""
+    user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
+    devices = devices_of(space.state, user_id)
+    if not devices:
+        return Failed(Reason.USER_NOT_FOUND, name=user_id)
+    previewed = previews.keys_of_channel(space, user_id, group_id or peer_id)
+    queued_work = sum(queues.work_of(queues.find(space.state, *each)) for each in devices)
+    yield queued_work + work.ahead_for_queues(len(previewed))
+    place = history_rows.view_of(user_id, peer_id, group_id)
+    last = history.clear(space, place, request.through_revision or _ALL)
+    for row_key in previewed:
+        last = max(last, _clear_preview(space, request, row_key))
+        yield 0
+    for device in devices:
+        last = max(last, (yield from _clear_queue(space, request, device)))
+    if last:
+        event = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
+        event.event.cleared.through_revision = last
+        order = fanout.Order(collapse_key=collapse_keys.internal("clear", peer_id, group_id))
+        effects.send(space, user_id, [user_id], Effect(space, "enqueue", order, outgoing(event)))
+    return ClearConversationResponse(through_revision=last)
+
+
+def _covers(request: ClearConversationRequest, message: Message, revision: int) -> bool:
+    is_in_conversation = missed.conversation_of(message, request.user_id) == (
+        request.peer_id,
+        request.group_id,
+    )
+    return is_in_conversation and revision <= (request.through_revision or _ALL)
+
+
+def _clear_preview(space: UserSpace, request: ClearConversationRequest, row_key: bytes) -> int:
+    """Keeps an entry that is still on its way out of the history. Returns its revision, or 0."""
+    effect = previews.find(space, row_key)
+    message = Message.FromString(effect.message)
+    is_entry = effect.keep_for_sender or effect.enqueue.log_number
+    if not is_entry or not _covers(request, message, effect.revision):
+        return 0
+    if effect.keep_for_sender:
+        removals.report(
+            space, history_rows.direct(request.user_id, request.peer_id), effect.revision, effect.message
+        )
+    elif message.content_type == CONTENT_TYPE_EVENT:  # the devices still need it
+        effect.enqueue.log_number = 0
+    previews.replace(space, row_key, effect if message.content_type == CONTENT_TYPE_EVENT else None)
+    return effect.revision
+
+
+def _clear_queue(
+    space: UserSpace, request: ClearConversationRequest, device: Device
+) -> Generator[int, None, int]:
+    """Removes the queued and dead-lettered messages and their edits. Returns the last one's revision, or 0.
+    Scheduled messages count as later ones."""
+    queue, last = OpenQueue(space, *device), 0
+    for bounds in (keys.entry_range(queue.key, queue.row.ack_floor + 1), keys.dead_letter_range(queue.key)):
+        for row_key, row in queues.rows_in_steps(space.state, *bounds):
+            entry = EntryRow.decode(row)
+            message = queues.message_of(space.state, entry)
+            space.looked_at += 2 + entry.size_bytes // work.PAGE_BYTES
+            has_content = message.content_type not in (CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT)
+            revision = entry.revision if has_content else message.event.edited.revision
+            if revision and _covers(request, message, revision):
+                Copy(queue, row_key, row, entry).remove(space)
+                last = max(last, revision)
+            yield 0
+    if last:
+        queue.close()
+    return last

@@ -1,0 +1,37 @@
+"""Gives a new message the disappear time of its conversation."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.users.core import conversation_rows, keys
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
+from kvraft.v1.group_pb2 import Group
+from kvraft.v1.message_pb2 import Message
+
+
+def stamp(space: UserSpace, message: Outgoing, times: tuple[int, int]) -> tuple[int, int]:
+    """Sets the disappear time of a message in place, if its conversation has a lifetime, which begins when
+    the message is due. Receives and returns the due time and expiry of its queued copies (0: the default)."""
+    if message.group_id:
+        lifetime_ms = _of_group(space.get(keys.group_key(message.group_id)) or b"")
+    else:
+        lifetime_ms = conversation_rows.disappear_ms(space.state, message.user_id, message.sender_id)
+    if not lifetime_ms:
+        return times
+    due_ms, expire_ms = times
+    start_ms = due_ms or space.clock_ms
+    message.disappear_ms = start_ms + lifetime_ms
+    stamped = Message.FromString(message.encoded)
+    stamped.disappear_time.FromMilliseconds(message.disappear_ms)
+    message.encoded = stamped.SerializeToString(deterministic=True)
+    if message.disappear_ms < (expire_ms or start_ms + DEFAULT_TTL_MS):
+        return due_ms, message.disappear_ms
+    return times
+
+
+@lru_cache(maxsize=1024)  # a group's row rarely changes
+def _of_group(row: bytes) -> int:
+    return Group.FromString(row).disappear_after.ToMilliseconds()
