@@ -117,8 +117,10 @@ class Checker:
         return None
 
     async def pull(self, user: str, device: str) -> Sequence[message_pb2.Delivery]:
+        """Omits `synchronize` events: whether a queue was full depends on when a message arrived."""
         request = message_pb2.PullMessagesRequest(user_id=user, device_id=device, max_messages=256)
-        return (await self._read(request)).deliveries
+        deliveries = (await self._read(request)).deliveries
+        return [each for each in deliveries if not each.message.event.HasField("synchronize")]
 
     async def history(self, user: str, name: str, **options: int) -> list[history_pb2.HistoryEntry]:
         """Returns the entries of all pages."""

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
+from kvraft.machine import features
 from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
 from tests.sim.differential import steps
 from tests.sim.differential.delays import Effects, Outcome, Value
@@ -88,6 +89,18 @@ class View:
     marker: Entry | None = None
     seen_index: int = -1
     """Of the marker or the user's last message, whichever is later."""
+    edits: dict[str, list[tuple[str, Outcome]]] = field(default_factory=lambda: defaultdict(list))
+    """By group message: the edits made while the user was a member."""
+
+    def payloads(self, entry: Entry, *, is_leaving: bool) -> set[str | None]:
+        """Returns what a group's entry may show. Until a departure arrives, that includes older texts."""
+        if not entry.sender or entry.payload is None:
+            return {entry.payload}
+        possible = {entry.name}
+        for payload, outcome in self.edits[entry.name]:
+            if outcome.is_possible:
+                possible = {payload} if outcome.is_certain and not is_leaving else {*possible, payload}
+        return possible
 
     def entries(self) -> list[tuple[Entry, Outcome]]:
         """Returns the entries that the user may see."""
@@ -169,7 +182,8 @@ class File:
 class Model:
     """Applies one step at a time."""
 
-    def __init__(self, *, has_delays: bool) -> None:
+    def __init__(self, *, has_delays: bool, level: int = features.LATEST) -> None:
+        self.level = level
         self.effects = Effects(has_delays=has_delays)
         self.accounts: dict[str, Account] = {}
         self.erased: dict[str, Account] = {}
@@ -210,11 +224,15 @@ class Model:
             return "USER_NOT_FOUND"
         if isinstance(step, steps.Change) and step.payload and self.messages[step.message].deleted:
             return "MESSAGE_NOT_FOUND"
-        if isinstance(step, steps.Send) and step.large and not is_group(step.to):
+        if isinstance(step, steps.Send) and step.large and not is_group(step.to) and self.needs_room(step):
             recipient = self.accounts[step.to]
             if all(recipient.has_room(each, step.message) == {False} for each in recipient.devices):
                 return "QUEUE_FULL"
         return ACCEPTED
+
+    def needs_room(self, step: steps.Send) -> bool:
+        """Returns whether a message is refused if no queue can take it."""
+        return not step.history or self.level < features.FAIR_SHARES
 
     def access(self, name: str, viewer: Account, *, eventually: bool = False) -> set[bool]:
         """Returns whether a user can read a file, now or once every effect has arrived."""
@@ -395,6 +413,10 @@ class Model:
             return {"deleted": False}
         if group:
             group.log.change(step)
+        for account in group.members if group and step.payload else ():
+            outcome = self._issue(account, step.to).given(partial(account.accepts, step.user, step.to))
+            if view := account.views.get(step.to):
+                view.edits[step.message].append((step.payload, outcome))
         members = [each for each in group.members if self._is_still_member(message, each)] if group else ()
         for account, outcome in self._participants(step, members):
             view = account.views.get(step.to if account is self._author else step.user)

@@ -34,7 +34,7 @@ MUTANTS = (
         "incarnations are not compared", _edit(incarnations.is_addressed, "if not incarnation:", "if True:")
     ),
     _mutant("a marker does not wait for its conversation", _edit(history._new_view, 'marker or b""', 'b""')),
-    _mutant("retention does not count late entries", _edit(retention.trim, " + unnumbered\n", "\n")),
+    _mutant("retention does not count late entries", _edit(retention.trim, " + log.unnumbered\n", "\n")),
     _mutant(
         "blocks in other cells are not read",
         _edit(media_shares._share, "if space.has_foreign_rows and", "if False and"),

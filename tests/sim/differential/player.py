@@ -48,9 +48,9 @@ class Diverged(Exception):
 class Player:
     """Continues after a finding for as long as the model can follow."""
 
-    def __init__(self, world: World, faults: Faults, script: list[steps.Step]) -> None:
+    def __init__(self, world: World, faults: Faults, script: list[steps.Step], level: int) -> None:
         self._world, self._faults, self._script = world, faults, script
-        self._model = Model(has_delays=len(world.cells) > 1)
+        self._model = Model(has_delays=len(world.cells) > 1, level=level)
         self._client = Client(world)
         self._checker = Checker(self._model, self._client, self.report, self._record)
         self._index = 0

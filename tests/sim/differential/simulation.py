@@ -113,7 +113,7 @@ def _play(seed: int, level: int, cells: int, script: Script, events: Counter[str
         patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=world.chance.randbytes))
         patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **_: world.note(event)))
         CALL.set(SimpleNamespace(is_end_user=False, level=lambda: level, state=None))
-        player = Player(world, Faults(world, patch), script.steps)
+        player = Player(world, Faults(world, patch), script.steps, level)
         await asyncio.wait((world.spawn(player.run()), world.failure), return_when=asyncio.FIRST_COMPLETED)
         await asyncio.sleep(0)
         if world.failure.done():
