@@ -24,7 +24,7 @@ class Route(Enum):
 
 
 _OF_METHODS = {
-    **dict.fromkeys(("GetAuth", "KeepAliveLease", "WatchSessions"), Route.HOME),
+    **dict.fromkeys(("GetAuth", "GetQuotas", "KeepAliveLease", "WatchSessions"), Route.HOME),
     **dict.fromkeys(("WhoAmI", "CheckState", "GetErasure", "ListAuditEntries"), Route.CONTACTED),
     **dict.fromkeys(
         ("GetPresence", "ListQueues", "ListSessions", "ReceiveMessages", "WatchPresence"),

@@ -155,7 +155,6 @@ class AdminServicer(UserService):
         self, _request: admin_pb2.GetQuotasRequest, _context: Context
     ) -> admin_pb2.GetQuotasResponse:
         await self._node.fresh()
-        await self._node.cells.refresh_auth()
         current = quotas.of(self._node.state)
         return admin_pb2.GetQuotasResponse(header=self._header(), quotas=current, defaults=quotas.DEFAULTS)
 

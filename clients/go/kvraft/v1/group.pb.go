@@ -103,9 +103,9 @@ type Group struct {
 	Etag string `protobuf:"bytes,6,opt,name=etag,proto3" json:"etag,omitempty"`
 	// Output only. Revision of the last change to the group or its membership.
 	ModRevision uint64 `protobuf:"varint,7,opt,name=mod_revision,json=modRevision,proto3" json:"mod_revision,omitempty"`
-	// Whether each change to the members, and from feature level 3 to the group itself, is queued for
-	// the members as an EVENT and stored in the group's history, in order with its messages. Needs
-	// feature level 2.
+	// Whether each change to the members is queued for them as an EVENT and stored in the group's
+	// history, in order with its messages. Needs feature level 2. From level 3, a change to the group's
+	// own fields is queued too, but not stored.
 	MembershipEvents bool `protobuf:"varint,8,opt,name=membership_events,json=membershipEvents,proto3" json:"membership_events,omitempty"`
 	// Retention of the group's history. Needs feature level 2.
 	HistoryRetention *Retention `protobuf:"bytes,9,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`

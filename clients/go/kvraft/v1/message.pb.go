@@ -964,7 +964,7 @@ type MessageEvent_Membership_ struct {
 
 type MessageEvent_Synchronize_ struct {
 	// This device has missed something, because its queue was full or entries expired. The enclosing
-	// message has no sender.
+	// message is addressed like one in that conversation, or from the user to themselves.
 	Synchronize *MessageEvent_Synchronize `protobuf:"bytes,5,opt,name=synchronize,proto3,oneof"`
 }
 
@@ -6257,8 +6257,8 @@ type MessageEvent_Synchronize struct {
 	//	*MessageEvent_Synchronize_PeerId
 	//	*MessageEvent_Synchronize_GroupId
 	Conversation isMessageEvent_Synchronize_Conversation `protobuf_oneof:"conversation"`
-	// Entries up to this revision are unaffected. Pass it as `ListHistoryRequest.from_revision`, and
-	// replace the stored entries after it with the result.
+	// Entries up to this revision are unaffected. List the history forward from it, and replace the
+	// stored entries after it. Also read the conversation, its settings and its group again.
 	AfterRevision uint64 `protobuf:"varint,3,opt,name=after_revision,json=afterRevision,proto3" json:"after_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

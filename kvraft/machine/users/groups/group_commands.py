@@ -65,7 +65,7 @@ def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> Steps:
     return group_pb2.CreateGroupResponse(group=group)
 
 
-@command("update_group", awaits=_actor)
+@command("update_group")
 def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
     """Changes a group's title, data or options."""
     group = _permitted(space, request.group.group_id, request.actor_id, ADMIN)

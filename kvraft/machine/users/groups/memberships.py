@@ -176,6 +176,7 @@ def announce(
     else:
         event.event.group_update.CopyFrom(change)
     effect = Effect(space, "enqueue", fanout.Order(), outgoing(event))
-    if members := group_rows.member_ids(space.state, group.group_id):  # otherwise its history is deleted
+    members = group_rows.member_ids(space.state, group.group_id)  # without any, its history is deleted
+    if members and isinstance(change, Change):  # released clients expect no other event in history
         history.add_to_group(space, effect)
     yield from effects.Route(space, group.group_id, [*members, *departed]).send(effect)

@@ -41,14 +41,17 @@ def new_entry(
     count = shares.decode(space.get(keys.share_key(queue_key, _SOURCE)))[0]
     if earlier is None and count >= SYNCHRONIZE_EVENTS_MAX:
         conversation, earlier = ANY, _find(space, queue_key, ANY)
-    event = Message(message_id=f"event-{space.revision}", user_id=user_id, content_type=CONTENT_TYPE_EVENT)
+    peer_id, group_id = conversation
+    event = Message(message_id=f"event-{space.revision}", content_type=CONTENT_TYPE_EVENT)
     body = event.event.synchronize
     body.SetInParent()
     body.after_revision = min(after_revision, after_revision if earlier is None else earlier)
-    if conversation[0]:
-        body.peer_id = conversation[0]
-    elif conversation[1]:
-        body.group_id = conversation[1]
+    if group_id:
+        event.group_id = body.group_id = group_id
+    else:
+        event.sender_id, event.user_id = peer_id or user_id, user_id
+        if peer_id:
+            body.peer_id = peer_id
     message, expire_ms = outgoing(event), space.clock_ms + HISTORY_AGE_MS_MAX
     entry = EntryRow(queues.size_of(message), space.revision, space.clock_ms, expire_ms, False, True)
     entry.collapse_key, entry.message, entry.sources = _key(conversation), message.encoded, _SOURCE
