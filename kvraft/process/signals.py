@@ -8,8 +8,8 @@ but of a node or gateway SIGHUP is what was asked for with `on_reload`, where no
 that comes before is remembered.
 
 The first process of a container has no defaults: a signal for which it has no handler yet is lost. So this
-stands before whatever takes long to import. SIGHUP stays ignored where it was, as under `nohup`; SIGPIPE is
-ignored by Python, and who writes is told.
+stands before whatever takes long to import. Under `nohup`, SIGHUP stops no process, but still reloads.
+SIGPIPE is ignored by Python, and who writes is told.
 """
 
 from __future__ import annotations
@@ -45,9 +45,10 @@ _state = _State()
 def handle(*, reloads: bool = False) -> None:
     """Installs the handlers. With `reloads` SIGHUP stops the process only if it runs in a terminal, whose end
     that is."""
-    _state.reloads = reloads and not os.isatty(0)
+    is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    _state.reloads = reloads and (is_nohup or not os.isatty(0))
     for number in STOP:
-        if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
+        if number != signal.SIGHUP or _state.reloads or not is_nohup:
             signal.signal(number, _handle)
 
 

@@ -93,3 +93,18 @@ os.kill(os.getpid(), signal.SIGHUP)
 """
     ended = run(program)
     assert (ended.returncode, ended.stdout) == (0, "" if is_terminal else "reloads\nreloads\n")
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_a_hangup_reloads_under_nohup(*, is_terminal: bool) -> None:
+    """Only GNU's nohup takes the terminal away from standard input."""
+    program = f"""
+import os, signal
+from kvraft.process import signals
+os.isatty = lambda _: {is_terminal}
+signals.handle(reloads=True)
+signals.on_reload(lambda: print("reloads"))
+os.kill(os.getpid(), signal.SIGHUP)
+"""
+    ended = run(program, "nohup")
+    assert (ended.returncode, ended.stdout) == (0, "reloads\n")
