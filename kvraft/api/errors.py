@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from kvraft.api.copyable import Copyable
@@ -12,6 +13,9 @@ _OUTCOMES: Mapping[Applied, str] = {
     "no": "nothing was applied",
     "unknown": "the write may have been applied or may still be",
 }
+_OPERATOR_ADVICE = "|".join(
+    re.escape(each.advice) for each in (Reason.FORBIDDEN, Reason.FEATURE_LEVEL, Reason.NO_LEADER)
+)
 
 
 class RequestError(Copyable):
@@ -54,6 +58,12 @@ class RequestError(Copyable):
         """Returns this error with `applied` unknown, for a stream that ends with writes in flight."""
         message = str(self).replace(_OUTCOMES["no"], _OUTCOMES["unknown"])
         return RequestError(self.reason, message, field=self.field, metadata=self.metadata, applied="unknown")
+
+
+def without_operator_advice(message: str) -> str:
+    """Removes the advice to run kvctl from an error that an end user may see. Client libraries append it as
+    a sentence."""
+    return re.sub(rf"(?i); (?:{_OPERATOR_ADVICE})| (?:{_OPERATOR_ADVICE})\.", "", message)
 
 
 def no_leader(waited_ms: int) -> RequestError:

@@ -16,7 +16,7 @@ from contextlib import suppress
 import structlog
 
 from kvraft.api.copyable import Copyable
-from kvraft.api.errors import RequestError, overloaded
+from kvraft.api.errors import RequestError, overloaded, without_operator_advice
 from kvraft.api.reasons import Applied, Reason
 from kvraft.client.errors import (
     AlreadyExists,
@@ -100,8 +100,8 @@ _CLUSTER_FAILURES = {
 _NOT_APPLIED = re.compile(r"; nothing was applied| It was not applied\.")
 _OUTCOMES = {"no": "nothing was applied", "unknown": "writes in flight may have been applied"}
 _OVERLOADED = str(overloaded("the gateway is overloaded"))
-_ENDPOINT = re.compile(r"^(\w+) at .+? failed:")
-"""How the client library names the node in its messages."""
+_ENDPOINT = re.compile(r"^\w+ at .+? failed: ")
+"""How the client library names the node, and a call that may be the gateway's own, such as Status."""
 _DETAIL_LENGTH_MAX = 600
 """Parsers quote their input, and gRPC clients limit the size of trailers."""
 
@@ -220,7 +220,7 @@ def _of_client_error(error: KvraftError) -> Problem:
     if status in _CLUSTER_FAILURES:
         detail = f"{_CLUSTER_FAILURES[status]} [{error.reason}]; {_OUTCOMES[error.applied]}"
     else:
-        detail = _ENDPOINT.sub(r"\1 failed:", str(error))
+        detail = without_operator_advice(_ENDPOINT.sub("", str(error)))
     if error.reason in (Reason.CONNECT_FAILED.name, Reason.UNIMPLEMENTED.name):
         with suppress(RequestError):
             _log_pace.take(10)  # one line in 10 s
@@ -252,7 +252,8 @@ def _of_own_error(error: RequestError) -> Problem:
     reason = error.reason
     status = _OF_REASONS.get(reason.name) or HTTP_STATUSES.get(reason.code, 500)
     headers = _retry_after(reason.retry_after_ms / 1_000)
-    return Problem(status, reason.name, str(error), applied=error.applied, headers=headers)
+    detail = without_operator_advice(str(error))
+    return Problem(status, reason.name, detail, applied=error.applied, headers=headers)
 
 
 def _retry_after(seconds: float | None) -> dict[str, str]:

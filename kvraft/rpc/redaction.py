@@ -5,7 +5,7 @@ from __future__ import annotations
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import FIND_LEADER_HEADER
-from kvraft.api.errors import RequestError
+from kvraft.api.errors import RequestError, without_operator_advice
 from kvraft.api.reasons import Reason
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import UnaryContext
@@ -29,7 +29,7 @@ def visible_error(error: RequestError) -> RequestError:
     if call is None or not call.is_end_user:
         return error
     metadata = {name: value for name, value in error.metadata.items() if name not in _PRIVATE_METADATA}
-    message = _GENERIC_MESSAGES.get(error.reason, str(error))
+    message = _GENERIC_MESSAGES.get(error.reason) or without_operator_advice(str(error))
     return RequestError(error.reason, message, field=error.field, metadata=metadata, applied=error.applied)
 
 

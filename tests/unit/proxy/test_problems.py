@@ -1,0 +1,31 @@
+"""The text of an error that a gateway passes on."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.gateway.multiplexing.failures import device_error, from_node
+from kvraft.proxy.problems import problem_of
+from kvraft.wire.status import encode_status
+
+
+def test_it_does_not_name_a_call_that_the_gateway_has_made() -> None:
+    status = encode_status(RequestError.of(Reason.CREDENTIALS_INVALID, "the token has expired"))
+    error = from_node(status, "Status", writes=False)
+    assert device_error(error).message.startswith("the token has expired")
+    assert str(problem_of(error)).startswith("the token has expired")
+
+
+@pytest.mark.parametrize("reason", [Reason.FORBIDDEN, Reason.FEATURE_LEVEL, Reason.NO_LEADER])
+@pytest.mark.parametrize("source", ["gateway", "node", "node without advice"])
+def test_it_has_no_advice_for_operators(reason: Reason, source: str) -> None:
+    error: Exception = RequestError.of(reason)
+    if source != "gateway":
+        sent = RequestError.of(reason) if source == "node" else RequestError(reason, reason.what)
+        error = from_node(encode_status(sent), "SendMessage", writes=True)
+    public = device_error(error)
+    assert (public.reason, public.applied) == (reason.name, "no")
+    assert "kvctl" not in public.message
+    assert "kvctl" not in str(problem_of(error))
