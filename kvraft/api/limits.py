@@ -131,6 +131,8 @@ DEVICE_CALLS_MAX = 16
 """Calls of a connection that run at a time. Further ones wait, and the connection is not read meanwhile."""
 DEVICE_READS_MAX = 2
 """Reads among them that run at a time, because a response can have 3 MiB."""
+DEVICE_READERS_MAX = 16
+"""SSE streams that keep one device online. Further ones receive messages, and take over when one ends."""
 MULTIPLEX_COMMANDS_MAX = 256
 """Maximum commands in a request from a gateway to a node."""
 MULTIPLEX_OPENING_MAX = 64

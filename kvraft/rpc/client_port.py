@@ -98,7 +98,8 @@ class ClientPort:
             "ClusterService": cluster,
         }
         rooms["DeviceService"] = DeviceServicer()
-        rooms["GatewayService"] = GatewayServicer(DeviceHost(node, headers, self.gate, self.authority, rooms))
+        host = DeviceHost(node, headers, self.gate, self.authority, rooms, readers={})
+        rooms["GatewayService"] = GatewayServicer(host)
         self._add(server, rooms, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
 
     def _add(self, server: Server, rooms: dict[str, object], writes: Writes, batches: UnaryBatches) -> None:

@@ -20,3 +20,5 @@ class DeviceHost(NamedTuple):
     authority: Authority
     servicers: Mapping[str, object]
     """By service name, as in `kvraft.rpc.registry`."""
+    readers: dict[tuple[str, str], set[object]]
+    """The handles of SSE readers on all streams, by user and device ID."""

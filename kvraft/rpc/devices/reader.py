@@ -6,6 +6,7 @@ import asyncio
 
 from kvraft.api.addresses import READER_ADDRESS
 from kvraft.api.errors import RequestError
+from kvraft.api.limits import DEVICE_READERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.device import Device
@@ -19,6 +20,13 @@ class Reader(Device):
     __slots__ = ()
 
     async def _start(self, request: MultiplexRequest.Open) -> None:
+        if self._ending is not None:
+            return
+        readers = self.carrier.host.readers.setdefault((self.user_id, self.device_id), set())
+        if len(readers) >= DEVICE_READERS_MAX:
+            # After OVERLOADED, a gateway would open the handle again at once.
+            raise RequestError(Reason.RATE_LIMITED, f"a device may have at most {DEVICE_READERS_MAX} readers")
+        readers.add(self)
         found = await self._find_session(is_fresh=True)
         is_readers = found is not None and found.gateway_address == READER_ADDRESS
         # Replacing an earlier stream's session avoids a gap when a reader reconnects with a new token.
@@ -30,6 +38,14 @@ class Reader(Device):
             self.is_open = True
             self.carrier.output.event(Event(handle=self.handle, opened={}))
             self.run_while_open("session", self._keep_session())
+
+    def _forget(self, *, closes_session: bool) -> None:
+        readers, device = self.carrier.host.readers, (self.user_id, self.device_id)
+        if device in readers:
+            readers[device].discard(self)
+            if not readers[device]:
+                del readers[device]
+        super()._forget(closes_session=closes_session)
 
     async def _connect(self, *, take_over: bool) -> None:
         self.call.verify()
