@@ -36,7 +36,7 @@ from kvraft.rpc.kv_requests import check_key
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.users import user_requests
 
-_RELATIONS = range(1, 5)
+_RELATIONS = frozenset(range(1, 5))
 
 
 def check_commands(commands: Sequence[bytes], term: Term) -> None:
@@ -161,25 +161,27 @@ def _check_txn(txn: command_pb2.TxnCommand, *, depth: int, counted: int) -> int:
         raise invalid(
             "txn", f"is too large or too deep: {counted} comparisons and operations at depth {depth}"
         )
-    for compare in txn.compares:
-        _check_compare(compare)
+    _check_compares(txn.compares)
     for branch in (txn.success, txn.failure):
         for operation in branch:
             counted = _check_operation(operation, depth, counted)
     return counted
 
 
-def _check_compare(compare: command_pb2.TxnCommand.Compare) -> None:
-    operand = compare.WhichOneof("operand")
-    if operand is None or compare.relation not in _RELATIONS or (operand == "exists" and compare.is_range):
-        raise invalid(
-            "txn.compares", f"has an invalid comparison: relation {compare.relation}, operand {operand}"
-        )
-    if compare.is_range:
-        _check_bounds(compare.start, compare.end)
-    else:
-        check_key("txn.compares.start", compare.start)
-    _check_value(compare.value)
+def _check_compares(compares: Sequence[command_pb2.TxnCommand.Compare]) -> None:
+    """A batch can have 128,000, so this reads each field at most once and avoids calls."""
+    for compare in compares[:]:
+        operand, is_range = compare.WhichOneof("operand"), compare.is_range
+        if operand is None or compare.relation not in _RELATIONS or (is_range and operand == "exists"):
+            raise invalid(
+                "txn.compares", f"has an invalid comparison: relation {compare.relation}, operand {operand}"
+            )
+        if is_range:
+            _check_bounds(compare.start, compare.end)
+        elif not 0 < len(compare.start) <= KEY_BYTES_MAX:
+            check_key("txn.compares.start", compare.start)
+        if operand == "value":
+            _check_value(compare.value)
 
 
 def _check_operation(operation: command_pb2.TxnCommand.Operation, depth: int, counted: int) -> int:

@@ -73,6 +73,13 @@ BAD = {
         batch_write={"keys": [b"a", b"b"], "values": [b"", b""], "lease_ids": [1]}
     ),
     "relation": command(txn={"compares": [{"start": b"k", "relation": 9, "exists": True}]}),
+    "compare without a key": command(txn={"compares": [{"relation": 1, "exists": True}]}),
+    "compare with a long key": command(
+        txn={"compares": [{"start": b"k" * 481, "relation": 1, "version": 1}]}
+    ),
+    "compare with a long value": command(
+        txn={"compares": [{"start": b"k", "relation": 1, "value": bytes((1 << 20) + 1)}]}
+    ),
     "compare with nothing": command(txn={"compares": [{"start": b"k", "relation": 1}]}),
     "existence of a range": command(txn={"compares": [{"is_range": True, "relation": 1, "exists": True}]}),
     "operation of nothing": command(txn={"success": [{}]}),
