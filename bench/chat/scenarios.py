@@ -231,8 +231,8 @@ def overload(run: Round) -> Cases:
         if not (capacity := report.messages_per_s):
             raise generator.GeneratorError("no message was completed")
         yield "capacity", _throughput(report) | _verdict(load)
+        steps = []
         for retry in options.retries or ["drop", "immediate"]:
-            steps = []
             for factor in sorted(options.factors):
                 report, cores = run.measure(servers, load, options.backlog, factor * capacity, retry)
                 figures = _throughput(report) | _percentiles("refused", report.refused)
@@ -244,9 +244,9 @@ def overload(run: Round) -> Cases:
                 ) / report.seconds
                 figures["generator, cores"] = cores[load.pid]
                 steps.append((f"{factor:g} x, {retry}", figures | _verdict(load)))
-            peak = max(capacity, *(figures["messages/s"] for _, figures in steps))
-            for case, figures in steps:
-                yield case, {"% of peak": figures["messages/s"] / peak * 100} | figures
+        peak = max(capacity, *(figures["messages/s"] for _, figures in steps))
+        for case, figures in steps:
+            yield case, {"% of peak": figures["messages/s"] / peak * 100} | figures
 
 
 def cells(run: Round) -> Cases:
