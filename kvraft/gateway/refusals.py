@@ -18,6 +18,7 @@ from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.routes import Router
 from kvraft.gateway.slots import Slots, kind_of
 from kvraft.gateway.streams import EVENTS
+from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX
 from kvraft.proxy.problems import TYPE, Overloaded, as_node
 
 _EVENTS = EVENTS.encode()
@@ -40,7 +41,7 @@ async def refuse_early(
         return receive
     if not slots.is_full(token, kind):
         return receive
-    unread = [await receive()]
+    unread = [await _read_small(receive)]
     if unread[0]["type"] != "http.request" or unread[0].get("more_body"):
 
         async def replay() -> Message:
@@ -54,6 +55,15 @@ async def refuse_early(
     await send({"type": "http.response.start", "status": 429, "headers": response.raw_headers.copy()})
     await send({"type": "http.response.body", "body": response.body})
     return None
+
+
+async def _read_small(receive: Receive) -> Message:
+    """Returns the first parts of a body as one. A body that arrives after its headers has at least two."""
+    event = await receive()
+    while event.get("more_body") and len(start := event.get("body", b"")) <= TRIVIAL_BYTES_MAX:
+        event = await receive()
+        event["body"] = start + event.get("body", b"")
+    return event
 
 
 async def refuse_grpc(send: Send, retry_after_ms: int) -> None:

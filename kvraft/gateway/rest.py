@@ -26,10 +26,12 @@ from kvraft.gateway import (
     media_upload,
     reader_sessions,
     refusals,
+    sockets,
     streams,
     transcoding,
 )
 from kvraft.gateway.calls import Call, Shared
+from kvraft.gateway.devices.endpoints import SOCKET_PATH
 from kvraft.gateway.grpc_frames import media_type_of
 from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.openapi import DOCUMENT
@@ -93,6 +95,8 @@ class Rest:
             if path == "/readyz":
                 await self._check_ready()
             return Response("ok\n", media_type="text/plain")
+        if path in (SOCKET_PATH, sockets.PATH):
+            raise _not_upgraded(path, request.scope["http_version"])
         route, variables = self._route(request.method, path)
         call, is_opaque = self._begin(request, route.method, upload, slot), transcoding.has_opaque_body(route)
         query, online = request.scope["query_string"], None
@@ -168,6 +172,16 @@ class Rest:
         if "authorization" not in request.headers and is_foreign(request, self._origins):
             raise Problem(403, "FORBIDDEN", "this origin is not allowed; see --allow-origin")
         return Call(self._shared, method, dict(request.scope["headers"]), upload, slot)
+
+
+def _not_upgraded(path: str, http_version: str) -> Problem:
+    detail = (
+        f"{path} is a WebSocket endpoint: connect with a WebSocket client. A reverse proxy must use HTTP/1.1 "
+        "and forward the Upgrade and Connection headers"
+    )
+    if http_version != "1.1":  # 426 needs an Upgrade header, which no other version has
+        return Problem(400, "UPGRADE_REQUIRED", detail)
+    return Problem(426, "UPGRADE_REQUIRED", detail, headers={"Upgrade": "websocket", "Connection": "upgrade"})
 
 
 def _refusal(request: Request, problem: Problem) -> Response:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from typing import Any
@@ -68,6 +68,7 @@ class Caller:
     __slots__ = (
         "__weakref__",
         "_cells",
+        "_devices",
         "_headers",
         "_nodes",
         "_streams",
@@ -91,6 +92,8 @@ class Caller:
         self._cells = cells
         self._headers = headers
         self._streams = 0
+        self._devices: dict[Hashable, int] = {}
+        """The number of connections of each."""
         self.allowance = allowance
         self.under_way = 0
 
@@ -203,6 +206,25 @@ class Caller:
         finally:
             self._streams -= 1
             self.under_way -= 1
+
+    @contextmanager
+    def connected(self, device: Hashable) -> Iterator[None]:
+        """Counts a device's connection as a stream. Its second one is free, because it replaces the first,
+        which may be dead. Raises ResourceExhausted."""
+        others = self._devices.get(device, 0)
+        if others != 1:
+            self.allowance.check_streams(self._streams)
+            self._streams += 1
+        self._devices[device] = others + 1
+        self.under_way += 1
+        try:
+            yield
+        finally:
+            self.under_way -= 1
+            if others := self._devices.pop(device) - 1:
+                self._devices[device] = others
+            if others != 1:
+                self._streams -= 1
 
     async def stream(self, method: MethodDescriptor, request: Message) -> AsyncIterator[Message]:
         """Yields the parts of a long answer. Raises KvraftError."""

@@ -352,7 +352,8 @@ def test_the_policy_applies(site: Site, phone: Connect, tmp_path: Path) -> None:
         assert phone(ann, at=gateway, is_ready=False).closed().reason == "DEVICE_NOT_FOUND"
         site.admin.sessions.register_device(ann, "phone")
         anns = phone(ann, at=gateway, token=(token := token_of(site, ann)))
-        assert phone(ann, at=gateway, token=token, is_ready=False).closed().reason == "OVERLOADED"
+        other = phone(ann, at=gateway, token=token, device_id="laptop", is_ready=False)
+        assert other.closed().reason == "OVERLOADED"
         assert anns.result(anns.start(auth_pb2.WhoAmIRequest())).reason == "FORBIDDEN"
         anns.frame(watch_presence={"user_ids": [ann]})
         anns.wait(lambda: anns.state.presence_error.reason == "FORBIDDEN")
@@ -397,6 +398,12 @@ def test_a_gateways_own_credentials_give_its_devices_nothing(site: Site) -> None
     assert from_status(event.closed_status).reason.name == "CREDENTIALS_MISSING"
     with pytest.raises(NotFound):
         site.admin.sessions.list_devices(ann)
+
+
+def test_a_plain_request_is_told_to_upgrade(site: Site) -> None:
+    response = site.gateway.ask("GET", "/v1/device")
+    assert (response.status, response.headers["Upgrade"]) == (426, "websocket")
+    assert "WebSocket" in response.json["detail"]
 
 
 def test_a_foreign_page_cannot_connect(site: Site) -> None:

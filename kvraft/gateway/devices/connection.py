@@ -150,7 +150,7 @@ class Connection(Handle):
         self.token = first[0].hello.token or self._transport.token()
         self._caller = await self._shared.backend.caller(self.token, METHOD)
         self._shared.backend.headers(self.token)  # refuses to forward it in plaintext
-        held.enter_context(self._caller.waiting())
+        held.enter_context(self._caller.connected((first[0].hello.user_id, first[0].hello.device_id)))
         if not self.has_ended:
             self._reading.reschedule(None)
             self._on_hello(first[0].hello)
@@ -228,22 +228,26 @@ class Connection(Handle):
             return
         if not self.has_ended:
             pending = self.calls[call_id] = PendingCall(self, call_id, method, request, self._fail)
-            self._cells.calls[pending] = None
-            if not method.operation.changes_state:
+            if method.operation.changes_state:
+                self._start(pending)
+            else:
                 pending.is_held = True
                 self._reads.append(pending)
                 self._start_reads()
-            elif self.cell is not None:
-                self.cell.submit(pending)
+
+    def _start(self, call: PendingCall) -> None:
+        """Its timeout begins now, because until now it has waited only for this device."""
+        if not self.has_ended:
+            call.is_held, call.began_s = False, time.monotonic()
+            self._cells.calls[call] = None
+            if self.cell is not None:
+                self.cell.submit(call)
 
     def _start_reads(self) -> None:
         """Sends the reads whose turn it is. Few run at a time, which bounds the backlog."""
         while self._reads and self._running_reads < DEVICE_READS_MAX and not self._outbox.is_behind:
-            call = self._reads.pop(0)
-            call.is_held = False
             self._running_reads += 1
-            if self.cell is not None:
-                self.cell.submit(call)
+            self._start(self._reads.pop(0))
 
     async def _on_refresh(self, token: str) -> None:
         self._caller.allowance.take(METHOD)
@@ -361,9 +365,7 @@ class Connection(Handle):
         del self.calls[call.call_id], self._cells.calls[call]
         if call.slot is not None and self.cell is not None:
             self.cell.release(call)
-        if call in self._reads:
-            self._reads.remove(call)
-        elif not call.method.operation.changes_state:
+        if not call.method.operation.changes_state:
             self._running_reads -= 1
         if self._room is not None or self._reads:
             self._on_progress()

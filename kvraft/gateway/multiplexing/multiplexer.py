@@ -37,7 +37,7 @@ class Multiplexer:
         self._slots = slots
         self.key = secrets.token_bytes(_KEY_BYTES)
         self.calls: dict[PendingCall, None] = {}
-        """Oldest first."""
+        """Those whose timeout has begun, oldest first."""
         self.detached: dict[Handle, float] = {}
         """The connections whose handle is not open, and since when."""
         self._cells: dict[Nodes, CellStream] = {}
@@ -60,7 +60,7 @@ class Multiplexer:
         self.detached.pop(connection, None)
         self._displaced.pop(connection, None)
         for call in connection.calls.values():
-            del self.calls[call]
+            self.calls.pop(call, None)
         connection.calls.clear()
 
     def _cell_of(self, connection: Handle) -> CellStream:

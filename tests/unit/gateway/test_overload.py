@@ -14,6 +14,7 @@ from kvraft.gateway.app import Gateway, application
 from kvraft.gateway.commands import gateway as command
 from kvraft.gateway.grpc_frames import framed
 from kvraft.gateway.settings import GatewaySettings
+from kvraft.machine import features
 from kvraft.proxy import admission
 from kvraft.proxy.admission import Kind
 from tests.fakes.one_node import one_node
@@ -27,6 +28,8 @@ DEVICE = "/v1/users/ann/devices/phone"
 @asynccontextmanager
 async def serving() -> AsyncIterator[Gateway]:
     async with one_node() as node, asyncio.timeout(60):
+        node.node.lead()
+        node.node.told.feature_level = features.LATEST
         flags = command.make_context("", [f"--endpoints={node.endpoints}", f"--allow-origin={ORIGIN}"]).params
         del flags["stop_at_eof"], flags["workers"]
         gateway = application(GatewaySettings(**flags))
@@ -62,6 +65,7 @@ class Exchange:
             "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
             "extensions": {"http.response.trailers": {}},
             "scheme": "http",
+            "http_version": "2",
         }
         self.incoming, self.sent = asyncio.Queue[Any](), list[Any]()
         for event in events:
@@ -129,6 +133,19 @@ def test_every_protocol_refuses_with_a_retry_delay(monkeypatch: pytest.MonkeyPat
             await socket.task
             check_problem(json.loads(socket.sent[1]["text"])["problem"])
             assert socket.sent[2]["code"] == 4429
+
+    asyncio.run(story())
+
+
+def test_a_small_body_in_parts_is_refused_before_its_caller_is_looked_up(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story() -> None:
+        async with serving() as gateway:
+            overload(gateway, monkeypatch)
+            callers, parts = gateway._backend.callers, (body(b"late", more=True), body())
+            assert (await Exchange(gateway, "PUT /v1/keys/a", {}, *parts).response())[0] == 429
+            assert gateway._backend.callers == callers
 
     asyncio.run(story())
 

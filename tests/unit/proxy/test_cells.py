@@ -14,11 +14,13 @@ import pytest
 from kvraft.api.shards import shard_of
 from kvraft.proxy import cells
 from kvraft.proxy.backend import Backend
+from kvraft.proxy.callers import Service
 from kvraft.proxy.cells import claimed_user
-from kvraft.v1 import cell_pb2, cell_pb2_grpc, message_pb2, message_pb2_grpc
+from kvraft.v1 import auth_pb2, cell_pb2, cell_pb2_grpc, message_pb2, message_pb2_grpc
 from tests.cluster.harness import eventually
 
 GET_QUEUE = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["GetQueue"]
+DELETE_ROLE = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["DeleteRole"]
 END_USER = jwt.encode({"sub": "bob"}, "k" * 32)
 
 
@@ -107,6 +109,25 @@ def test_a_cell_that_fails_its_probe_is_not_used(change: dict[str, Any]) -> None
             await site.routes_bob_to(1)
             vars(site.nodes[1]).update(change)
             await site.routes_bob_to(0)
+
+    asyncio.run(story())
+
+
+def test_the_auth_writes_of_a_service_use_the_pipeline_of_cell_0(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only there do they get a request ID, with which they are retried across a failover."""
+    written = []
+
+    async def write(service: Service, method: Any, *_: Any) -> None:
+        written.append((method.name, list(service.failover.addresses)))
+
+    monkeypatch.setattr(Service, "_write", write)
+
+    async def story() -> None:
+        async with serving() as site:
+            await site.routes_bob_to(1)
+            caller = await site.backend.caller("")
+            await caller.call(DELETE_ROLE, auth_pb2.DeleteRoleRequest(role="readers"), 1.0)
+            assert written == [("DeleteRole", [site.nodes[0].address])]
 
     asyncio.run(story())
 

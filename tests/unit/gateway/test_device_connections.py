@@ -1,0 +1,135 @@
+"""Devices at an in-process gateway, in JSON."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+
+from kvraft.api.limits import FRAME_CALLS_MAX
+from kvraft.gateway.app import Gateway
+from kvraft.proxy.policy import Policy
+from tests.unit.gateway.test_overload import Exchange, body, serving
+from tests.unit.proxy.test_batch_calls import until
+
+
+class Phone(Exchange):
+    """A connection that has sent its hello."""
+
+    def __init__(self, gateway: Gateway, device_id: str) -> None:
+        super().__init__(gateway, "WS /v1/device", {}, {"type": "websocket.connect"})
+        self.is_reading = asyncio.Event()
+        self.is_reading.set()
+        self.frames: list[dict[str, Any]] = []
+        self._arrived = asyncio.Event()
+        self.frame(hello={"userId": "ann", "deviceId": device_id})
+
+    async def _send(self, event: Any) -> None:
+        await self.is_reading.wait()
+        if "text" in event:
+            self.frames.append(json.loads(event["text"]))
+            self._arrived.set()
+
+    def frame(self, **fields: Any) -> None:
+        self.incoming.put_nowait({"type": "websocket.receive", "text": json.dumps(fields)})
+
+    async def first(self, *names: str) -> Any:
+        """Waits for a frame with one of these fields."""
+        while not (found := [each for each in self.frames if each.keys() & names]):
+            self._arrived.clear()
+            await self._arrived.wait()
+        return found[0]
+
+    @property
+    def results(self) -> list[dict[str, Any]]:
+        return [result for each in self.frames for result in each.get("results", ())]
+
+
+class Phones:
+    def __init__(self, gateway: Gateway) -> None:
+        self.gateway = gateway
+        self.all: list[Phone] = []
+
+    async def connect(self, device_id: str = "phone") -> Phone:
+        self.all.append(phone := Phone(self.gateway, device_id))
+        await phone.first("ready", "close")
+        return phone
+
+
+@asynccontextmanager
+async def phones() -> AsyncIterator[Phones]:
+    async with serving() as gateway:
+        connected = Phones(gateway)
+        try:
+            yield connected
+        finally:
+            await gateway.stop()
+            await asyncio.gather(*(each.task for each in connected.all))
+            await gateway._shared.cells.close()
+
+
+def test_a_reconnect_does_not_count_as_another_stream() -> None:
+    async def story() -> None:
+        async with phones() as site:
+            site.gateway._backend.follow(Policy(streams_max=1))
+            phone = await site.connect()
+            for _ in range(3):
+                earlier, phone = phone, await site.connect()
+                assert "ready" in phone.frames[0]
+                assert (await earlier.first("close"))["close"]["reason"] == "SESSION_SUPERSEDED"
+                await earlier.task
+                assert (await site.connect("laptop")).frames[0]["close"]["reason"] == "OVERLOADED"
+            phone.incoming.put_nowait({"type": "websocket.disconnect", "code": 1_000})
+            await phone.task
+            assert "ready" in (await site.connect("laptop")).frames[0]
+
+    asyncio.run(story())
+
+
+def test_a_flood_of_invalid_calls_does_not_delay_another_device() -> None:
+    async def story() -> None:
+        async with phones() as site:
+            flooding, other = await site.connect(), await site.connect("laptop")
+            flooding.frame(calls=[{"id": n + 1, "method": "Nothing"} for n in range(FRAME_CALLS_MAX)])
+            await until(lambda: flooding.results)
+            other.frame(ping=1)
+            await other.first("pong")
+            assert len(flooding.results) < FRAME_CALLS_MAX
+            await until(lambda: len(flooding.results) == FRAME_CALLS_MAX)
+
+    asyncio.run(story())
+
+
+def test_reads_that_wait_for_a_slow_reader_do_not_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story() -> None:
+        async with phones() as site:
+            gateway, phone = site.gateway, await site.connect()
+            await Exchange(gateway, "PUT /v1/keys/k", {}, body(bytes(600_000))).response()
+            phone.is_reading.clear()
+            phone.frame(calls=[{"id": n + 1, "method": "Get", "request": {"key": "aw=="}} for n in range(5)])
+            await until(lambda: gateway._meters.ended["Get", "OK"] == 2)
+            with monkeypatch.context() as patch:  # the timeout passes
+                patch.setattr(gateway._backend, "timeout_s", 0)
+                gateway._shared.cells._tick()
+            phone.is_reading.set()
+            await until(lambda: len(phone.results) == 5)
+            assert [each.get("error") for each in phone.results] == [None] * 5
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("path", ["/v1/device", "/v1/socket"])
+def test_a_plain_http2_request_to_a_websocket_gets_an_explanation(path: str) -> None:
+    """HTTP/2 has no Upgrade header, and h2corn sends no response with status 426."""
+
+    async def story() -> None:
+        async with serving() as gateway:
+            status, headers, text = await Exchange(gateway, f"GET {path}", {}, body()).response()
+            assert (status, headers.get(b"upgrade")) == (400, None)
+            assert "WebSocket" in json.loads(text)["detail"]
+
+    asyncio.run(story())
