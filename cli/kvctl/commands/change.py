@@ -1,0 +1,221 @@
+"""kvctl change"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from kvctl import messages
+from kvctl.connection import connect
+from kvctl.encoding import to_cell
+from kvctl.groups import CommandGroup
+from kvctl.output import Columns, show, show_each, warn
+from kvctl.parameters import POSITIVE, Seconds
+from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE_S_MAX
+from kvraft.api.shards import SHARDS
+
+if TYPE_CHECKING:
+    from kvraft.client import ChangeBatch, ChangeEvent, SubscriptionStatus
+
+_SUBSCRIPTIONS: Columns[SubscriptionStatus] = {
+    "NAME": lambda each: to_cell(each.subscription.name),
+    "KINDS": lambda each: ",".join(each.subscription.kinds),
+    "PAYLOADS": lambda each: each.subscription.include_payloads,
+    "EVENTS": lambda each: each.backlog_events,
+    "BYTES": lambda each: each.backlog_bytes,
+    "MAX-BYTES": lambda each: each.subscription.max_bytes,
+    "LAG": lambda each: f"{each.lag_s:.0f}s",
+    "MAX-AGE": lambda each: f"{each.subscription.max_age_s:.0f}s",
+    "DROPPED": lambda each: each.dropped_events,
+}
+
+
+@click.group(cls=CommandGroup)
+def change() -> None:
+    """Manage subscriptions and read the change feed.
+
+    A subscription records sends, edits, deletions, group changes and erasures for the application's back end.
+    Workers lease batches of its events, process them and acknowledge them.
+
+    \b
+    kvctl change subscribe search --payloads
+    kvctl change lease search
+    """
+
+
+@change.command(cls=Command)
+@click.argument("name")
+@click.option(
+    "--kind",
+    "kinds",
+    type=click.Choice(["send", "edit", "deletion", "group", "erasure"]),
+    multiple=True,
+    help="Kind of events to record; repeatable (default: all).",
+)
+@click.option("--payloads", is_flag=True, help="Include the payloads of messages.")
+@click.option(
+    "--max-age",
+    "max_age_s",
+    type=Seconds(at_least=1, at_most=CHANGE_AGE_MS_MAX // 1000),
+    metavar="SECONDS",
+    help="Age at which unacknowledged events are dropped (default: 7 days).",
+)
+@click.option(
+    "--max-bytes",
+    type=POSITIVE,
+    metavar="BYTES",
+    help="Size of the backlog in each cell above which events are dropped (default: 1 GiB).",
+)
+@pass_settings
+def subscribe(
+    settings: Settings,
+    *,
+    name: str,
+    kinds: tuple[str, ...],
+    payloads: bool,
+    max_age_s: float | None,
+    max_bytes: int | None,
+) -> None:
+    """Create a subscription, or replace all its options.
+
+    An existing subscription keeps its backlog.
+
+    \b
+    kvctl change subscribe search --payloads
+    kvctl change subscribe cleanup --kind erasure --kind group --max-age 86400
+    """
+    from kvraft.client import ChangeKind
+
+    with connect(settings) as client:
+        result = client.changes.subscribe(
+            name,
+            kinds=[ChangeKind(each) for each in kinds],
+            include_payloads=payloads,
+            max_age_s=max_age_s,
+            max_bytes=max_bytes or 0,
+        )
+    show(settings, result, "subscribed")
+
+
+@change.command(cls=Command)
+@click.argument("name")
+@pass_settings
+def unsubscribe(settings: Settings, *, name: str) -> None:
+    """Delete a subscription and its unacknowledged events.
+
+    \b
+    kvctl change unsubscribe search
+    """
+    with connect(settings) as client:
+        result = client.changes.unsubscribe(name)
+    show(settings, result, "deleted" if result.deleted else "no such subscription")
+
+
+@change.command("list", cls=Command)
+@pass_settings
+def list_(settings: Settings) -> None:
+    """List the subscriptions and their backlogs.
+
+    EVENTS and BYTES count what is unacknowledged, and LAG is the age of the oldest such event.
+
+    \b
+    kvctl change list
+    """
+    with connect(settings) as client:
+        found = client.changes.subscriptions()
+    show_each(settings, found.subscriptions, _SUBSCRIPTIONS)
+    for cell_id in found.unavailable_cell_ids:
+        warn(f"cell {cell_id} is unavailable; its backlog is not included")
+
+
+@change.command(cls=Command)
+@click.argument("name")
+@click.option(
+    "--max",
+    "max_events",
+    type=click.IntRange(1, CHANGE_EVENTS_MAX),
+    default=100,
+    show_default=True,
+    help="Maximum number of events to lease.",
+)
+@click.option(
+    "--duration",
+    "lease_s",
+    type=Seconds(at_least=1, at_most=CHANGE_LEASE_S_MAX),
+    default=30.0,
+    metavar="SECONDS",
+    help="Seconds until unacknowledged events return to the feed (default: 30).",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=Seconds(),
+    default=0.0,
+    metavar="SECONDS",
+    help="Seconds to wait for an event if none is available (default: 0).",
+)
+@pass_settings
+def lease(settings: Settings, *, name: str, max_events: int, lease_s: float, wait_s: float) -> None:
+    """Lease and print the oldest events of a subscription.
+
+    Workers receive no events of these partitions until the lease expires, or until 'kvctl change ack'. Exits
+    with code 1 if the subscription does not exist.
+
+    \b
+    kvctl change lease search --max 10 --duration 5 -o json
+    """
+    with connect(settings) as client:
+        leased = client.changes.lease(name, max_events=max_events, lease_s=lease_s, wait_s=wait_s)
+    if settings.as_json:
+        show_each(settings, leased.batches, {})
+        return
+    columns: Columns[tuple[ChangeBatch, ChangeEvent]] = {
+        "PARTITION": lambda row: row[0].partition,
+        "LEASE": lambda row: row[0].lease_revision,
+        "KIND": lambda row: row[1].kind,
+        "REVISION": lambda row: row[1].revision or None,
+        "CHANGE": lambda row: _describe(row[1], hexadecimal=settings.hex),
+    }
+    show_each(settings, [(batch, event) for batch in leased.batches for event in batch.events], columns)
+
+
+def _describe(event: ChangeEvent, *, hexadecimal: bool) -> str:
+    if (message := event.message) is None:
+        lost = f"lost events: {event.lost_events}" if event.lost_events else "the cluster was restored"
+        return to_cell(event.erased_user_id) if event.erased_user_id else lost
+    text = "<removed>" if event.content_removed else messages.content(message, hexadecimal=hexadecimal)
+    where = f"in {message.group_id}" if message.group_id else f"to {message.user_id or '-'}"
+    return f"{message.sender_id or '-'} {where}{' (blocked)' if event.blocked else ''}: {text}"
+
+
+@change.command(cls=Command)
+@click.argument("name")
+@click.argument("partition", type=click.IntRange(0, SHARDS - 1))
+@click.argument("lease_revision", metavar="LEASE", type=POSITIVE)
+@click.option(
+    "--retry-after",
+    "retry_delay_s",
+    type=Seconds(at_most=CHANGE_LEASE_S_MAX),
+    metavar="SECONDS",
+    help="Return the batch to the feed after this delay, instead of removing it.",
+)
+@pass_settings
+def ack(
+    settings: Settings, *, name: str, partition: int, lease_revision: int, retry_delay_s: float | None
+) -> None:
+    """Acknowledge a leased batch of events.
+
+    PARTITION and LEASE are printed by 'kvctl change lease'. Nothing changes if the partition has been leased
+    again.
+
+    \b
+    kvctl change ack search 517 42
+    kvctl change ack search 517 42 --retry-after 0
+    """
+    from kvraft.client import ChangeResult
+
+    with connect(settings) as client:
+        done = client.changes.acknowledge(name, [ChangeResult(partition, lease_revision, retry_delay_s)])
+    show(settings, done, "acknowledged" if done.acknowledged else "no such lease")

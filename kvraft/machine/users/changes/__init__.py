@@ -1,0 +1,11 @@
+"""The change feed (docs/guides/change-feed.md).
+
+change_rows      keys and encodings
+subscriptions    the list of subscriptions, and the commands that change it
+partitions       the log of one subscription in one shard, with its bounds and timers
+contents         removal of payloads and erased users from entries
+recording        what the other features call when they change something
+change_leases    the commands of workers
+backlog          the size and age of what is unacknowledged
+change_check     invariant checks
+"""

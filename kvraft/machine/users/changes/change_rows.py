@@ -1,0 +1,264 @@
+"""The rows of the change feed. A disk format: every node must write the same bytes.
+
+A subscription has one *partition* in each shard. F is the shard's first slot, and ID the subscription's.
+
+    04 <F> 10 <ID>                      the partition's `Head`, followed by
+                    e <seq>                 an `Entry`
+                    i <revision> <seq>      the entries that `is_indexed`, by the revision of their message
+                    x <revision> <user>     an `Erasure` that has yet to reach some entries
+    18 <ID> <leased 1> <oldest> <F>     the partitions with unacknowledged events, by the oldest one's time
+    19 <ID>                             the cell's `Totals`
+
+The spaces 18 and 19 and the timers follow from the other rows, and are rebuilt when a shard moves.
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import keys, placement, timers
+from kvraft.machine.users.core.space import UserSpace
+
+HEAD_TIMER, EXPIRY_TIMER = b"c", b"C"
+ENTRY, BY_MESSAGE, ERASURE = b"e", b"i", b"x"
+HEAD_KEY_BYTES = 12
+
+HAS_HISTORY, BLOCKED, HAS_CONTENT, CONTENT_REMOVED, REDACTED = 1, 2, 4, 8, 16
+"""Flags of an entry."""
+
+_PENDING, _TOTALS = b"\x18", b"\x19"
+PENDING = (_PENDING, prefix_end(_PENDING))
+TOTALS = (_TOTALS, prefix_end(_TOTALS))
+_PREFIXES = [
+    keys.OWNED[0] + placement.first_slot(shard) + bytes((keys.RowKind.CHANGES,))
+    for shard in placement.ALL_SHARDS
+]
+_U64 = struct.Struct(">Q")
+_HEAD = struct.Struct("<11Q")
+_ENTRY = struct.Struct("<5Q2B")
+_ENTRY_BYTES = _ENTRY.size
+_TOTALS_ROW = struct.Struct("<4Q")
+_ERASURE = struct.Struct("<2Q")
+
+
+@dataclass
+class Head:
+    """The state of a partition. The entries between `acknowledged` and `first` were dropped: a gap."""
+
+    first: int
+    """The sequence number of the oldest stored entry."""
+    last: int
+    acknowledged: int
+    size_bytes: int
+    oldest_ms: int
+    """The time of the oldest unacknowledged event, even if it was dropped."""
+    gap_ms: int
+    """The time of the last dropped event."""
+    due_ms: int
+    """The deadline of its timer, which may fire early but never late."""
+    lease_revision: int
+    leased_through: int
+    hidden_until_ms: int
+    """When its lease or retry delay ends; 0 if it can be leased."""
+    attempts: int
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        return _HEAD.pack(
+            self.first,
+            self.last,
+            self.acknowledged,
+            self.size_bytes,
+            self.oldest_ms,
+            self.gap_ms,
+            self.due_ms,
+            self.lease_revision,
+            self.leased_through,
+            self.hidden_until_ms,
+            self.attempts,
+        )
+
+    def count(self) -> int:
+        """Returns the number of stored entries."""
+        return self.last - self.first + 1
+
+    def lost(self) -> int:
+        """Returns the number of events in the gap."""
+        return self.first - 1 - self.acknowledged
+
+
+def decode_head(row: bytes | None) -> Head:
+    """Decodes a row. None stands for a new partition. Raises struct.error."""
+    if row is None:
+        return Head(1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+    first, last, acknowledged, size, oldest, gap, due, lease, through, hidden, attempts = _HEAD.unpack(row)
+    return Head(first, last, acknowledged, size, oldest, gap, due, lease, through, hidden, attempts)
+
+
+@dataclass
+class Entry:
+    """A stored event."""
+
+    append_revision: int
+    """It never decreases within a partition, so entries can be found by binary search."""
+    revision: int
+    message_revision: int
+    """The revision of the message that is sent, edited or deleted."""
+    time_ms: int
+    expire_ms: int
+    """When its content must be removed; 0: not while the entry can exist."""
+    kind: int
+    flags: int
+    body: bytes
+    """An encoded `Message`, the ID of an erased user, or the size of a gap."""
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        header = _ENTRY.pack(
+            self.append_revision,
+            self.revision,
+            self.message_revision,
+            self.time_ms,
+            self.expire_ms,
+            self.kind,
+            self.flags,
+        )
+        return header + self.body
+
+    def is_indexed(self) -> bool:
+        """Returns whether it has content that a search by `append_revision` would not find."""
+        return bool(self.flags & HAS_CONTENT) and self.append_revision != self.message_revision
+
+
+def decode_entry(row: bytes) -> Entry:
+    """Decodes a row. Raises struct.error."""
+    appended, revision, of_message, time_ms, expire_ms, kind, flags = _ENTRY.unpack_from(row)
+    return Entry(appended, revision, of_message, time_ms, expire_ms, kind, flags, row[_ENTRY_BYTES:])
+
+
+class Erasure(NamedTuple):
+    """The entries from `first` through `last` may still name the user."""
+
+    first: int
+    last: int
+
+    def encode(self) -> bytes:
+        """Returns the row."""
+        return _ERASURE.pack(*self)
+
+
+def decode_erasure(row_key: bytes, row: bytes) -> tuple[str, Erasure]:
+    """Returns the user ID and the range. Raises struct.error."""
+    return row_key[HEAD_KEY_BYTES + len(ERASURE) + _U64.size :].decode(), Erasure(*_ERASURE.unpack(row))
+
+
+@dataclass
+class Totals:
+    """The sums over a subscription's partitions in one cell."""
+
+    partitions: int
+    events: int
+    size_bytes: int
+    dropped: int
+    """Events that this cell has ever dropped."""
+
+
+def decode_totals(row: bytes | None) -> Totals:
+    """Decodes a row, or returns zeros. Raises struct.error."""
+    partitions, events, size_bytes, dropped = (0, 0, 0, 0) if row is None else _TOTALS_ROW.unpack(row)
+    return Totals(partitions, events, size_bytes, dropped)
+
+
+def store_totals(space: UserSpace, row_key: bytes, totals: Totals, previous: bytes | None) -> None:
+    """Writes a row of totals, or deletes it if all are 0."""
+    if totals.partitions or totals.dropped:
+        row = _TOTALS_ROW.pack(totals.partitions, totals.events, totals.size_bytes, totals.dropped)
+        if row != previous:
+            space.put(row_key, row, previous)
+    elif previous is not None:
+        space.delete(row_key, previous)
+
+
+def head_key(subscription_id: int, shard: int) -> bytes:
+    """Returns the key of a partition's head, which is the prefix of all its rows."""
+    return _PREFIXES[shard] + _U64.pack(subscription_id)
+
+
+def subscription_of(row_key: bytes) -> int:
+    """Returns the subscription ID in the key of any row of a partition."""
+    return int.from_bytes(row_key[4:HEAD_KEY_BYTES])
+
+
+def entry_key(head: bytes, seq: int) -> bytes:
+    return head + ENTRY + _U64.pack(seq)
+
+
+def entry_range(head: bytes, first: int, last: int) -> tuple[bytes, bytes]:
+    """Returns the range of the entries from `first` through `last`."""
+    return entry_key(head, first), entry_key(head, max(first, last + 1))
+
+
+def by_message_prefix(head: bytes, message_revision: int) -> bytes:
+    return head + BY_MESSAGE + _U64.pack(message_revision)
+
+
+def erasure_key(head: bytes, revision: int, user_id: str) -> bytes:
+    return head + ERASURE + _U64.pack(revision) + user_id.encode()
+
+
+def erasure_range(head: bytes) -> tuple[bytes, bytes]:
+    return head + ERASURE, prefix_end(head + ERASURE)
+
+
+def totals_key(subscription_id: int) -> bytes:
+    return _TOTALS + _U64.pack(subscription_id)
+
+
+def pending_key(head_row_key: bytes, head: Head) -> bytes | None:
+    """Returns the index key of a partition, or None if all its events are acknowledged."""
+    if head.last == head.acknowledged:
+        return None
+    state = b"\x01" if head.hidden_until_ms else b"\x00"
+    return _PENDING + head_row_key[4:] + state + _U64.pack(head.oldest_ms) + head_row_key[1:3]
+
+
+def pending_range(subscription_id: int, *, is_leased: bool) -> tuple[bytes, bytes]:
+    """Returns the index range of the partitions that are leased or delayed, or of those that are ready."""
+    prefix = _PENDING + _U64.pack(subscription_id) + bytes((is_leased,))
+    return prefix, prefix_end(prefix)
+
+
+def oldest_of_pending(row_key: bytes) -> int:
+    """Returns the time in a `pending_key`."""
+    return int.from_bytes(row_key[-10:-2])
+
+
+def head_of_pending(row_key: bytes) -> bytes:
+    """Returns the `head_key` for a `pending_key`."""
+    return keys.OWNED[0] + row_key[-2:] + bytes((keys.RowKind.CHANGES,)) + row_key[1:9]
+
+
+def index_keys(row_key: bytes, row: bytes) -> list[bytes]:
+    """Returns the keys of the index rows and timers of any row of a partition."""
+    if len(row_key) == HEAD_KEY_BYTES:
+        head = decode_head(row)
+        timer, pending = timers.key(head.due_ms, HEAD_TIMER, row_key), pending_key(row_key, head)
+        return [timer] if pending is None else [timer, pending]
+    expire_ms = decode_entry(row).expire_ms if row_key.startswith(ENTRY, HEAD_KEY_BYTES) else 0
+    return [timers.key(expire_ms, EXPIRY_TIMER, row_key)] if expire_ms else []
+
+
+def count_moved(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes | None) -> None:
+    """Updates the cell's totals for a row of a partition that arrives or leaves with its shard."""
+    if len(row_key) != HEAD_KEY_BYTES:
+        return
+    key = totals_key(subscription_of(row_key))
+    stored = space.get(key)
+    totals, new, old = decode_totals(stored), decode_head(row), decode_head(previous)
+    totals.partitions += (row is not None) - (previous is not None)
+    totals.events += new.count() - old.count()
+    totals.size_bytes += new.size_bytes - old.size_bytes
+    store_totals(space, key, totals, stored)

@@ -1,0 +1,63 @@
+"""Returns copies of entries without their payload, their content or an erased user."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from kvraft.machine.users.changes.change_rows import CONTENT_REMOVED, HAS_CONTENT, REDACTED, Entry
+from kvraft.v1 import message_pb2
+
+_NOT_CONTENT = ("message_id", "sender_id", "user_id", "group_id", "event", "disappear_time")
+_WITHOUT_MESSAGE = (message_pb2.CHANGE_KIND_ERASURE, message_pb2.CHANGE_KIND_GAP)
+
+
+def without_payload(entry: Entry) -> Entry:
+    """Returns an entry for a subscription that does not include payloads."""
+    if not entry.flags & HAS_CONTENT:
+        return entry
+    message = message_pb2.Message.FromString(entry.body)
+    message.ClearField("payload")
+    message.ClearField("media")
+    return _with(entry, message, 0)
+
+
+def without_content(entry: Entry) -> Entry:
+    """Returns the entry of a message that has been deleted or has expired."""
+    if not entry.flags & HAS_CONTENT:
+        return entry
+    message = message_pb2.Message.FromString(entry.body)
+    _clear_content(message)
+    return _with(entry, message, CONTENT_REMOVED)
+
+
+def without_user(entry: Entry, user_id: str) -> Entry:
+    """Returns an entry that neither names a user nor has a message from or to that user."""
+    if entry.kind in _WITHOUT_MESSAGE or user_id.encode() not in entry.body:
+        return entry
+    message = message_pb2.Message.FromString(entry.body)
+    membership, deleted = message.event.membership, message.event.deleted
+    fields = [name for name in ("sender_id", "user_id") if getattr(message, name) == user_id]
+    if not fields and user_id not in (*membership.user_ids, membership.new_owner_id, deleted.moderator_id):
+        return entry
+    _clear_content(message)
+    for name in fields:
+        message.ClearField(name)
+    if user_id in membership.user_ids:
+        membership.user_ids.remove(user_id)
+    if user_id == membership.new_owner_id:
+        membership.new_owner_id = ""
+    if user_id == deleted.moderator_id:
+        deleted.moderator_id = ""
+    is_message = entry.kind in (message_pb2.CHANGE_KIND_SEND, message_pb2.CHANGE_KIND_EDIT)
+    return _with(entry, message, REDACTED | (CONTENT_REMOVED if is_message else 0))
+
+
+def _clear_content(message: message_pb2.Message) -> None:
+    for field, _ in message.ListFields():
+        if field.name not in _NOT_CONTENT:
+            message.ClearField(field.name)
+
+
+def _with(entry: Entry, message: message_pb2.Message, flags: int) -> Entry:
+    body = message.SerializeToString(deterministic=True)
+    return replace(entry, body=body, flags=entry.flags & ~HAS_CONTENT | flags, expire_ms=0)

@@ -1,0 +1,271 @@
+"""The log of one subscription in one shard.
+
+An append never fails. While the cell's backlog exceeds the subscription's size limit, the partition that is
+appended to drops its own oldest entries, so a busy conversation loses its events first. Everything that is
+not urgent is done in bounded steps by the partition's timer: ending a lease, dropping old entries, finishing
+an erasure, and removing the rows of a deleted subscription.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import islice
+
+from kvraft.machine import work
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.changes import change_rows, contents, subscriptions
+from kvraft.machine.users.changes.change_rows import (
+    EXPIRY_TIMER,
+    HEAD_KEY_BYTES,
+    HEAD_TIMER,
+    Entry,
+    Erasure,
+    decode_entry,
+    decode_head,
+    decode_totals,
+    entry_key,
+    pending_key,
+    store_totals,
+    subscription_of,
+    totals_key,
+)
+from kvraft.machine.users.changes.subscriptions import Subscription
+from kvraft.machine.users.core import keys, rewrites, timers
+from kvraft.machine.users.core.space import UserSpace
+
+CHECK_MS = 60_000
+"""A timer fires at least this often, because its subscription may have been changed or deleted."""
+ENTRIES_AT_ONCE = 200
+
+
+class Partition:
+    """A partition while a command changes it. Only one of a subscription may be open at a time."""
+
+    __slots__ = (
+        "_count",
+        "_due_ms",
+        "_pending",
+        "_previous",
+        "_size_bytes",
+        "_space",
+        "_totals",
+        "_totals_key",
+        "_totals_row",
+        "head",
+        "key",
+    )
+
+    def __init__(self, space: UserSpace, head_key: bytes) -> None:
+        self._space, self.key = space, head_key
+        self._previous = space.get(head_key)
+        self.head = head = decode_head(self._previous)
+        self._count, self._size_bytes, self._due_ms = head.count(), head.size_bytes, head.due_ms
+        self._pending = pending_key(head_key, head)
+        self._totals_key = totals_key(subscription_of(head_key))
+        self._totals_row = space.get(self._totals_key)
+        self._totals = decode_totals(self._totals_row)
+
+    def append(self, entry: Entry, subscription: Subscription) -> None:
+        """Adds an entry, and drops the oldest ones if the backlog is too large."""
+        head, space = self.head, self._space
+        if head.last == head.acknowledged:
+            head.oldest_ms = entry.time_ms
+        if head.last < head.first:
+            self.wake_at(entry.time_ms + subscription.max_age_ms)
+        head.last += 1
+        entry.append_revision = space.revision
+        self._put(entry_key(self.key, head.last), entry)
+        if self._is_over(subscription):
+            self.trim(subscription)
+
+    def entries(self, first: int, last: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the rows of the stored entries from `first` through `last`."""
+        bounds = change_rows.entry_range(self.key, max(first, self.head.first), last)
+        return self._space.state.scan(*bounds)
+
+    def trim(self, subscription: Subscription) -> None:
+        """Drops a bounded number of entries that exceed the limits, and sets the timer for the next one."""
+        head, clock_ms = self.head, self._space.clock_ms
+        for _ in range(ENTRIES_AT_ONCE):
+            if not head.count():
+                return
+            row_key, row = self._row(head.first)
+            time_ms = decode_entry(row).time_ms
+            if time_ms + subscription.max_age_ms > clock_ms and not self._is_over(subscription):
+                self.wake_at(time_ms + subscription.max_age_ms)
+                return
+            self._remove_first(row_key, row)
+            head.gap_ms = time_ms
+            self._totals.dropped += 1
+        self.wake_at(clock_ms)
+
+    def acknowledge(self) -> None:
+        """Removes the leased entries, and ends the lease."""
+        head = self.head
+        for row_key, row in list(self.entries(head.first, head.leased_through)):
+            self._remove_first(row_key, row)
+        head.acknowledged = head.leased_through
+        head.lease_revision = head.hidden_until_ms = head.attempts = 0
+        if head.lost():
+            head.oldest_ms = head.gap_ms
+        elif head.count():
+            head.oldest_ms = decode_entry(self._row(head.first)[1]).time_ms
+
+    def hide(self, duration_ms: int) -> None:
+        """Keeps the partition from being leased for a time."""
+        self.head.hidden_until_ms = self._space.clock_ms + duration_ms if duration_ms else 0
+        if duration_ms:
+            self.wake_at(self.head.hidden_until_ms)
+
+    def count_lost(self) -> None:
+        """Counts an event that could not be appended to its own partition."""
+        self._totals.dropped += 1
+
+    def with_content_of(self, message_revision: int) -> list[tuple[bytes, Entry]]:
+        """Returns the entries with content of the messages that have this revision. Two cells may each have
+        accepted one."""
+        head, prefix = self.head, change_rows.by_message_prefix(self.key, message_revision)
+        indexed = [keys.seq_of_row(key) for key, _ in self._space.state.scan(prefix, prefix_end(prefix))]
+        stored = range(head.first, head.last + 1)
+        at = bisect_left(stored, message_revision, key=self._append_revision)
+        rows = [self._row(seq) for seq in dict.fromkeys((*stored[at : at + 1], *indexed))]
+        found = [(row_key, decode_entry(row)) for row_key, row in rows]
+        return [
+            (row_key, entry)
+            for row_key, entry in found
+            if entry.flags & change_rows.HAS_CONTENT and entry.message_revision == message_revision
+        ]
+
+    def rewrite(self, row_key: bytes, entry: Entry) -> None:
+        """Replaces a stored entry with a copy that has no content."""
+        previous, row = self._space.get(row_key), entry.encode()
+        assert previous is not None, f"entry {row_key.hex()} is missing"
+        self._unindex(row_key, decode_entry(previous))
+        self._space.put(row_key, row, previous)
+        self.head.size_bytes += len(row) - len(previous)
+
+    def erasures(self) -> list[tuple[bytes, str, Erasure]]:
+        """Returns the row key, user and range of each unfinished erasure."""
+        rows = self._space.state.scan(*change_rows.erasure_range(self.key))
+        return [(row_key, *change_rows.decode_erasure(row_key, row)) for row_key, row in rows]
+
+    def erase(self, row_key: bytes, user_id: str, left: Erasure, entries_max: int) -> None:
+        """Removes a user from some entries of a range, and leaves the rest to the timer."""
+        space, first = self._space, max(left.first, self.head.first)
+        for key, row in list(self.entries(first, min(left.last, first + entries_max - 1))):
+            space.looked_at += 1 + work.of_row(row)
+            entry = decode_entry(row)
+            if (redacted := contents.without_user(entry, user_id)) is not entry:
+                self.rewrite(key, redacted)
+        previous = space.get(row_key)
+        if first + entries_max <= left.last:
+            space.put(row_key, Erasure(first + entries_max, left.last).encode(), previous)
+            self.wake_at(space.clock_ms)
+        elif previous is not None:
+            space.delete(row_key, previous)
+            rewrites.note(space)  # the files may have been rewritten since the erasure
+
+    def wake_at(self, due_ms: int) -> None:
+        """Makes the timer fire by this time."""
+        if not self.head.due_ms:
+            self.head.due_ms = (self._space.clock_ms // CHECK_MS + 1) * CHECK_MS  # all in one command
+        self.head.due_ms = max(1, min(self.head.due_ms, due_ms))
+
+    def maintain(self) -> None:
+        """Does the work of the timer, which has just fired."""
+        space, head = self._space, self.head
+        self._due_ms = head.due_ms = 0
+        subscription_id = subscription_of(self.key)
+        if head.hidden_until_ms > space.clock_ms:
+            self.wake_at(head.hidden_until_ms)
+        else:
+            head.hidden_until_ms = 0
+        if (subscription := subscriptions.with_id(space.state, subscription_id)) is not None:
+            self.trim(subscription)
+        elif subscriptions.is_deleted(space.state, subscription_id):
+            head.leased_through = min(head.last, head.first + ENTRIES_AT_ONCE - 1)
+            self.acknowledge()
+            self._totals.dropped = 0
+            if head.count():
+                self.wake_at(space.clock_ms)
+        for row_key, user_id, left in islice(self.erasures(), 1):
+            self.erase(row_key, user_id, left, ENTRIES_AT_ONCE)
+            self.wake_at(space.clock_ms)
+        if head.last > head.acknowledged:
+            self.wake_at(space.clock_ms + CHECK_MS)
+
+    def close(self) -> None:
+        """Writes the head, its timer and its index row, or deletes a head that needs no timer."""
+        space, head, totals = self._space, self.head, self._totals
+        if head.due_ms != self._due_ms:
+            if self._due_ms:
+                timers.delete(space, self._due_ms, HEAD_TIMER, self.key)
+            timers.put(space, head.due_ms, HEAD_TIMER, self.key)
+        if (pending := pending_key(self.key, head)) != self._pending:
+            if self._pending is not None:
+                space.delete(self._pending, keys.NO_ROW)
+            if pending is not None:
+                space.put(pending, keys.NO_ROW, None)
+        if head.due_ms:
+            if (row := head.encode()) != self._previous:
+                space.put(self.key, row, self._previous)
+            totals.partitions += self._previous is None
+        elif self._previous is not None:
+            space.delete(self.key, self._previous)
+            totals.partitions -= 1
+        totals.events += head.count() - self._count
+        totals.size_bytes += head.size_bytes - self._size_bytes
+        store_totals(space, self._totals_key, totals, self._totals_row)
+
+    def _is_over(self, subscription: Subscription) -> bool:
+        return self._totals.size_bytes + self.head.size_bytes - self._size_bytes > subscription.max_bytes
+
+    def _row(self, seq: int) -> tuple[bytes, bytes]:
+        row_key = entry_key(self.key, seq)
+        row = self._space.get(row_key)
+        assert row is not None, f"entry {row_key.hex()} is missing"
+        return row_key, row
+
+    def _append_revision(self, seq: int) -> int:
+        return decode_entry(self._row(seq)[1]).append_revision
+
+    def _by_message_key(self, row_key: bytes, entry: Entry) -> bytes:
+        return change_rows.by_message_prefix(self.key, entry.message_revision) + row_key[-8:]
+
+    def _put(self, row_key: bytes, entry: Entry) -> None:
+        row = entry.encode()
+        self._space.put(row_key, row, None)
+        self.head.size_bytes += len(row_key) + len(row)
+        if entry.is_indexed():
+            self._space.put(self._by_message_key(row_key, entry), keys.NO_ROW, None)
+        if entry.expire_ms:
+            timers.put(self._space, entry.expire_ms, EXPIRY_TIMER, row_key)
+
+    def _unindex(self, row_key: bytes, entry: Entry) -> None:
+        space = self._space
+        if entry.is_indexed():
+            space.delete(self._by_message_key(row_key, entry), keys.NO_ROW)
+        if entry.expire_ms and space.get(timers.key(entry.expire_ms, EXPIRY_TIMER, row_key)) is not None:
+            timers.delete(space, entry.expire_ms, EXPIRY_TIMER, row_key)
+
+    def _remove_first(self, row_key: bytes, row: bytes) -> None:
+        self._unindex(row_key, decode_entry(row))
+        self._space.delete(row_key, row)
+        self._space.looked_at += work.of_row(row)
+        self.head.first += 1
+        self.head.size_bytes -= len(row_key) + len(row)
+
+
+@timers.fires(HEAD_TIMER)
+def _maintain(space: UserSpace, row_key: bytes) -> None:
+    partition = Partition(space, row_key)
+    partition.maintain()
+    partition.close()
+
+
+@timers.fires(EXPIRY_TIMER)
+def _expire_content(space: UserSpace, row_key: bytes) -> None:
+    partition = Partition(space, row_key[:HEAD_KEY_BYTES])
+    partition.rewrite(row_key, contents.without_content(decode_entry(space.get(row_key) or b"")))
+    partition.close()

@@ -1,0 +1,229 @@
+"""Records changes for the subscriptions, in the command that makes them.
+
+The events of a group go to the partition of the group's shard. Those of a direct conversation go to that of
+its `anchor`, although each direction is accepted in its recipient's shard: if the anchor is the sender and in
+another cell, the entry travels as an effect. Such an effect may overtake a backup, because a restore is
+reported as a gap anyway.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvraft.api.limits import CHANGE_AGE_MS_MAX
+from kvraft.internal.v1 import cell_pb2
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.changes import change_rows, contents, partitions, subscriptions
+from kvraft.machine.users.changes.change_rows import BLOCKED, HAS_CONTENT, HAS_HISTORY, Entry, head_key
+from kvraft.machine.users.changes.partitions import Partition
+from kvraft.machine.users.changes.subscriptions import Subscription
+from kvraft.machine.users.core import effects, keys, placement
+from kvraft.machine.users.core.effects import Effect, Route
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history_rows, retention, revisions
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.message_pb2 import (
+    CHANGE_KIND_DELETION,
+    CHANGE_KIND_EDIT,
+    CHANGE_KIND_ERASURE,
+    CHANGE_KIND_GAP,
+    CHANGE_KIND_GROUP,
+    CHANGE_KIND_SEND,
+    CONTENT_TYPE_EVENT,
+    MEMBERSHIP_CHANGE_DELETED,
+    MEMBERSHIP_CHANGE_LEFT,
+    Message,
+    MessageEvent,
+)
+
+ERASURE_WORK_MAX = 20_000
+"""Once an erasure has read this much, it leaves the remaining entries to the timers."""
+
+
+def anchor(sender_id: str, user_id: str) -> str:
+    """Returns the user in whose shard the events of a direct conversation are stored."""
+    return sender_id if sender_id < user_id else user_id
+
+
+def follows(state: StateReader, sender_id: str, user_id: str) -> bool:
+    """Returns whether a direct send must follow the effects of its sender's shard on its recipient's: they
+    may hold the event of the message that it answers."""
+    return anchor(sender_id, user_id) != sender_id and any(
+        CHANGE_KIND_SEND in each.kinds for each in subscriptions.of(state)
+    )
+
+
+def sent(space: UserSpace, message: Outgoing, is_blocked: bool, queue_expire_ms: int) -> None:
+    """Records a send. `queue_expire_ms` is 0 for the default TTL."""
+    if not (subscribed := subscriptions.of(space.state)):
+        return
+    flags, expire_ms = HAS_CONTENT | (BLOCKED if is_blocked else 0), queue_expire_ms
+    if message.keep_history:
+        flags |= HAS_HISTORY
+        expire_ms = space.clock_ms + _max_age_ms(space, message.user_id, message.group_id)
+    expire_ms = _first_expiry(space, expire_ms, message.disappear_ms)
+    revision = space.revision
+    entry = Entry(0, revision, revision, space.clock_ms, expire_ms, CHANGE_KIND_SEND, flags, message.encoded)
+    _record(space, subscribed, entry, message.sender_id, message.user_id, message.group_id)
+
+
+def changed(space: UserSpace, event: Message, queue_expire_ms: int) -> None:
+    """Records an edit or a deletion, given the event that devices receive."""
+    if not (subscribed := subscriptions.of(space.state)):
+        return
+    sender_id, user_id, group_id = event.sender_id, event.user_id, event.group_id
+    body = event.SerializeToString(deterministic=True)
+    revision = event.event.deleted.revision
+    entry = Entry(0, space.revision, revision, space.clock_ms, 0, CHANGE_KIND_DELETION, 0, body)
+    if event.event.HasField("edited"):
+        entry.kind, entry.message_revision = CHANGE_KIND_EDIT, event.event.edited.revision
+        is_blocked = not group_id and blocks.rejects(space.state, user_id, event)
+        entry.flags = HAS_CONTENT | (BLOCKED if is_blocked else 0)
+        expire_ms = queue_expire_ms
+        log = history_rows.group_log(group_id) if group_id else history_rows.direct(user_id, sender_id)
+        name = entry.message_revision, sender_id, event.event.edited.message_id
+        if (stored := revisions.sent_entry(space.state, log, *name)) is not None:
+            entry.flags |= HAS_HISTORY
+            expire_ms = stored.accept_ms + _max_age_ms(space, user_id, group_id)
+        entry.expire_ms = _first_expiry(space, expire_ms, event.disappear_time.ToMilliseconds())
+    _record(space, subscribed, entry, sender_id, user_id, group_id)
+
+
+def group_changed(
+    space: UserSpace, group_id: str, actor_id: str, change: MessageEvent.Membership | MessageEvent.GroupUpdate
+) -> None:
+    """Records a change to a group or its members, and the group's deletion if no member is left."""
+    if not (subscribed := subscriptions.of(space.state)):
+        return
+    event = (
+        MessageEvent(membership=change)
+        if isinstance(change, MessageEvent.Membership)
+        else MessageEvent(group_update=change)
+    )
+    events = [event]
+    if space.get(keys.group_key(group_id)) is None and event.membership.change != MEMBERSHIP_CHANGE_DELETED:
+        events.append(MessageEvent(membership={"change": MEMBERSHIP_CHANGE_DELETED}))
+    for each in events:
+        message = Message(sender_id=actor_id, group_id=group_id, content_type=CONTENT_TYPE_EVENT, event=each)
+        body = message.SerializeToString(deterministic=True)
+        entry = Entry(0, space.revision, 0, space.clock_ms, 0, CHANGE_KIND_GROUP, 0, body)
+        if each.membership.change == MEMBERSHIP_CHANGE_LEFT and not actor_id:  # the member was erased
+            entry = contents.without_user(entry, each.membership.user_ids[0])
+        _append(space, subscribed, group_id, entry)
+
+
+def erased(space: UserSpace, user_id: str) -> None:
+    """Removes a user from the partitions of all shards, and records the erasure."""
+    if not (subscribed := subscriptions.of(space.state)):
+        return
+    for shard in placement.ALL_SHARDS:
+        erasure = cell_pb2.Effect.FeedErasure(user_id=user_id, shard=shard)
+        effects.send(space, user_id, (shard,), Effect(space, "feed_erasure", erasure))
+    entry = Entry(0, space.revision, 0, space.clock_ms, 0, CHANGE_KIND_ERASURE, 0, user_id.encode())
+    _append(space, subscribed, user_id, entry)
+
+
+def after_restore(space: UserSpace) -> None:
+    """Reports a gap: the workers may have seen changes that the restored state lacks."""
+    served = [each for each in placement.ALL_SHARDS if placement.serves_shard(space, each)]
+    for shard in served[:1]:
+        for subscription in subscriptions.of(space.state):
+            partition = Partition(space, head_key(subscription.id, shard))
+            partition.append(_gap(space, 0), subscription)
+            partition.close()
+
+
+def _max_age_ms(space: UserSpace, user_id: str, group_id: str) -> int:
+    if group_id:
+        return retention.of_group(space.state, group_id)[0]
+    return retention.of_user(space.get(keys.user_key(user_id)) or b"")[0]
+
+
+def _first_expiry(space: UserSpace, expire_ms: int, disappear_ms: int) -> int:
+    """Returns the earlier of the times that are not 0, or 0 if no entry can last that long."""
+    if disappear_ms and not 0 < expire_ms < disappear_ms:
+        expire_ms = disappear_ms
+    return expire_ms if expire_ms <= space.clock_ms + CHANGE_AGE_MS_MAX else 0
+
+
+def _gap(space: UserSpace, events: int) -> Entry:
+    return Entry(0, 0, 0, space.clock_ms, 0, CHANGE_KIND_GAP, 0, events.to_bytes(8))
+
+
+def _record(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
+    space: UserSpace,
+    subscribed: Sequence[Subscription],
+    entry: Entry,
+    sender_id: str,
+    user_id: str,
+    group_id: str,
+) -> None:
+    owner_id = group_id or anchor(sender_id, user_id)
+    if space.shards is None or owner_id in (group_id, user_id):
+        _append(space, subscribed, owner_id, entry)
+        return
+    route = Route(space, user_id, (owner_id,))
+    wanting = [each for each in subscribed if entry.kind in each.kinds]
+    if route.local:
+        _append(space, subscribed, owner_id, entry)
+    elif entry.kind == CHANGE_KIND_SEND and not entry.flags & HAS_HISTORY and route.is_full():
+        # A full channel refuses all other changes, but must not refuse this one.
+        for subscription in wanting:
+            partition = Partition(space, head_key(subscription.id, placement.shard_of(user_id)))
+            partition.append(_gap(space, 1), subscription)
+            partition.count_lost()
+            partition.close()
+    elif wanting or entry.kind == CHANGE_KIND_DELETION:
+        if not any(each.include_payloads for each in wanting):
+            entry = contents.without_payload(entry)
+        effect = Effect(space, "feed_entry", entry.encode())
+        effect.knows_owners = space.has_foreign_rows
+        effects.send(space, user_id, (owner_id,), effect)
+
+
+@effects.handler("feed_entry", for_users=True, early=True)
+def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    (owner_id,), entry = (*user_ids, *effect.erased_ids), change_rows.decode_entry(effect.body)
+    if effect.erased_ids:
+        entry = contents.without_user(entry, owner_id)
+    _append(space, subscriptions.of(space.state), owner_id, entry)
+
+
+def _append(space: UserSpace, subscribed: Sequence[Subscription], owner_id: str, entry: Entry) -> None:
+    shard = placement.shard_of(owner_id)
+    for subscription in subscribed:
+        is_wanted = entry.kind in subscription.kinds
+        if is_wanted or entry.kind == CHANGE_KIND_DELETION:
+            partition = Partition(space, head_key(subscription.id, shard))
+            if entry.kind == CHANGE_KIND_DELETION:
+                _remove_content(partition, entry)
+            if is_wanted:
+                own = entry if subscription.include_payloads else contents.without_payload(entry)
+                partition.append(own, subscription)
+            partition.close()
+
+
+def _remove_content(partition: Partition, deletion: Entry) -> None:
+    for row_key, entry in partition.with_content_of(deletion.message_revision):
+        if _parties(entry) == _parties(deletion):
+            partition.rewrite(row_key, contents.without_content(entry))
+
+
+def _parties(entry: Entry) -> tuple[str, str]:
+    """With the revision, the destination identifies a message."""
+    message = Message.FromString(entry.body)
+    return message.user_id, message.group_id
+
+
+@effects.handler("feed_erasure", early=True)
+def _erase(space: UserSpace, _: object, effect: Effect) -> None:
+    user_id = effect.body.user_id
+    for subscription in subscriptions.of(space.state):
+        key = head_key(subscription.id, effect.body.shard)
+        if space.get(key) is not None:
+            partition = Partition(space, key)
+            entries = change_rows.Erasure(partition.head.first, partition.head.last)
+            at_once = partitions.ENTRIES_AT_ONCE if space.looked_at < ERASURE_WORK_MAX else 0
+            partition.erase(change_rows.erasure_key(key, space.revision, user_id), user_id, entries, at_once)
+            partition.close()
