@@ -18,7 +18,7 @@ from kvraft.machine import features, work
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history import history_rows, quota_sweep
 from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.queues import due_index, missed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
@@ -45,6 +45,7 @@ def exists(state: StateReader, clock_ms: int) -> bool:
         or deduplication.has_forgettable(state, clock_ms)
         or revocations.has_expired(state, clock_ms)
         or timers.has_due(state, clock_ms)
+        or quota_sweep.is_pending(state)
     )
 
 
@@ -64,6 +65,7 @@ def do(space: UserSpace) -> Iterator[int]:
         yield _SCAN_WORK
     deduplication.forget(space, SENT_AT_ONCE_MAX)
     revocations.sweep(space)
+    quota_sweep.step(space)
     yield from timers.fire(space)
 
 

@@ -78,7 +78,7 @@ class AdminServicer(UserService):
                 yield piece
             return
         taken, rows = bytearray(), 0
-        async for line in export_across_cells(view, user_id, user, self._read):
+        async for line in export_across_cells(view, user_id, user, self._read, self._node.time_ms()):
             taken += line
             rows += 1
             if rows >= SLICE_ROWS or len(taken) >= SLICE_BYTES:

@@ -50,15 +50,15 @@ def export_lines(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Ite
 
 
 async def export_across_cells(
-    state: StateReader, user_id: str, user: row_pb2.UserRow, read: Read
+    state: StateReader, user_id: str, user: row_pb2.UserRow, read: Read, clock_ms: int
 ) -> AsyncIterator[bytes]:
     """Like `export_lines`, but reads the rows of groups through `read`, at later revisions."""
     counts = Counter[str]()
 
     def read_part(part: Part) -> Awaitable[tuple[list[Line], Part | None]]:
-        return read(lambda rows: part(previews.including(rows, user_id)))
+        return read(lambda rows: part(previews.including(rows, user_id, clock_ms)))
 
-    for item in _items(previews.including(state, user_id), user_id, user):
+    for item in _items(previews.including(state, user_id, clock_ms), user_id, user):
         lines, part = ([item], None) if isinstance(item, tuple) else await read_part(item)
         for line in _counted(lines, counts):
             yield line

@@ -15,7 +15,7 @@ from kvraft.machine.users.core import effects, group_rows, incarnations, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history, history_rows, retention
+from kvraft.machine.users.history import history, history_rows, retention, versions
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, message_pb2
 
@@ -120,6 +120,7 @@ def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
             user.groups -= 1
             put_user(space, user_id, user, previous)
             space.delete(row_key, listed)
+            versions.note_departure(space, user_id, effect.body, int.from_bytes(listed), effect.revision)
 
 
 def end_for_erased(space: UserSpace, user_id: str, group_id: str, join_revision: int) -> Iterable[int]:

@@ -27,7 +27,7 @@ from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history
 from kvraft.machine.users.media import media_shares
-from kvraft.machine.users.messages import device_payloads, permissions
+from kvraft.machine.users.messages import device_payloads, disappearing, permissions
 from kvraft.machine.users.messages.deduplication import SendRecord
 from kvraft.machine.users.messages.recipients import estimate, recipients
 from kvraft.machine.users.queues import collapse_keys, queues
@@ -113,6 +113,7 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
         return Failed(Reason.TIME_NOT_AHEAD)
     if (refusal := media_shares.refusal(space, message)) is not None:
         return refusal
+    times = disappearing.stamp(space, message, times)
     collapse_key = request.collapse_key and collapse_keys.stored(space, request)
     if message.group_id:
         return _send_to_group(space, message, record, times, collapse_key)
@@ -123,7 +124,9 @@ def send_plain(space: UserSpace, message: Outgoing) -> SendResult | Failed:
     """Like `send`, for a message to a user without times or collapse key."""
     record = SendRecord(space, message)
     known = record.answer()
-    return _send_to_user(space, message, record, (0, 0), "", None) if known is None else known
+    if known is not None:
+        return known
+    return _send_to_user(space, message, record, disappearing.stamp(space, message, (0, 0)), "", None)
 
 
 def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
