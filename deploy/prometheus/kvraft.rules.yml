@@ -112,6 +112,21 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} cannot use the media store."
           runbook: docs/operating/monitoring.md#kvraftmediastorefails
 
+      - alert: KvraftChangeFeedLags
+        expr: max by (job, subscription) (kvraft_change_feed_lag_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: subscription {{ $labels.subscription }} is {{ $value | humanizeDuration }} behind."
+          runbook: docs/operating/monitoring.md#kvraftchangefeedlags
+
+      - alert: KvraftChangeFeedGap
+        expr: max by (job, subscription) (increase(kvraft_change_feed_dropped_events_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: subscription {{ $labels.subscription }} has lost events."
+          runbook: docs/operating/monitoring.md#kvraftchangefeedgap
+
       - alert: KvraftPushFeedStalled
         expr: max by (job) (kvraft_push_oldest_ready_seconds) > 60
         for: 5m

@@ -217,6 +217,31 @@ tests:
               summary: "chat: a cannot use the media store."
               runbook: docs/operating/monitoring.md#kvraftmediastorefails
 
+  - name: the workers of one subscription have stopped, until it drops events
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_change_feed_lag_seconds{job="chat", instance="a", subscription="search"}', values: 0+60x15}
+      - {series: 'kvraft_change_feed_lag_seconds{job="chat", instance="a", subscription="archive"}', values: 1x15}
+      - {series: 'kvraft_change_feed_dropped_events_total{job="chat", instance="a", subscription="search"}', values: 0x12 5 9 12}
+      - {series: 'kvraft_change_feed_dropped_events_total{job="chat", instance="a", subscription="archive"}', values: 7x15}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KvraftChangeFeedLags}
+      - eval_time: 12m
+        alertname: KvraftChangeFeedLags
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat, subscription: search}
+            exp_annotations:
+              summary: "chat: subscription search is 12m 0s behind."
+              runbook: docs/operating/monitoring.md#kvraftchangefeedlags
+      - {eval_time: 12m, alertname: KvraftChangeFeedGap}
+      - eval_time: 14m
+        alertname: KvraftChangeFeedGap
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat, subscription: search}
+            exp_annotations:
+              summary: "chat: subscription search has lost events."
+              runbook: docs/operating/monitoring.md#kvraftchangefeedgap
+
   - name: the push workers of one cluster have stopped, and those of another were restarted
     interval: 1m
     input_series:

@@ -169,6 +169,21 @@ PUSH_ENTRIES_MAX = 256
 PUSH_LEASE_S_MAX = 3_600
 """Maximum lease duration and retry delay of a push entry."""
 
+# --- Change feed ---
+
+SUBSCRIPTIONS_MAX = 8
+"""Maximum subscriptions per cluster."""
+CHANGE_AGE_MS_DEFAULT = 7 * DAY_MS
+"""Default age at which a subscription drops unacknowledged events."""
+CHANGE_AGE_MS_MAX = 30 * DAY_MS
+"""Maximum of that age."""
+CHANGE_BYTES_DEFAULT = 1 << 30
+"""Default size limit of a subscription's backlog, per cell."""
+CHANGE_EVENTS_MAX = 1_000
+"""Maximum events leased, or batches acknowledged, per request."""
+CHANGE_LEASE_S_MAX = 3_600
+"""Maximum lease duration and retry delay of a batch of events."""
+
 # --- Sharding ---
 
 OUTBOX_ENTRIES_MAX = 10_000

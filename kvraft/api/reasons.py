@@ -468,6 +468,18 @@ class Reason(ReasonRow):
     )
     CONVERSATION_NOT_FOUND = _row("NOT_FOUND", "the user has no history in this conversation", number=56)
 
+    # --- the change feed ------------------------------------------------------------------------
+
+    SUBSCRIPTION_NOT_FOUND = _row(
+        "NOT_FOUND", "the subscription does not exist", "create it first", number=75
+    )
+    TOO_MANY_SUBSCRIPTIONS = _row(
+        "FAILED_PRECONDITION",
+        f"the limit of {limits.SUBSCRIPTIONS_MAX} subscriptions is reached",
+        "delete unused ones",
+        number=76,
+    )
+
     # --- sharding -------------------------------------------------------------------------------
 
     SHARD_MOVED = _row("UNAVAILABLE", "another cell owns the data", "retry", action="repeat", number=100)

@@ -26,7 +26,7 @@ from kvraft.proxy.backend import Backend, Caller
 from kvraft.proxy.budget import Budget, Upload
 from kvraft.proxy.callers import is_long_poll
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
-from kvraft.v1 import message_pb2, push_pb2
+from kvraft.v1 import change_pb2, message_pb2, push_pb2
 
 READ_BYTES_MAX = 64 << 10
 """Size limit of a read request. Valid ones are much smaller, and a read may wait for a long time."""
@@ -137,7 +137,7 @@ class Call:
         return self.caller.call(method or self._method, request, self._timeout_s)
 
     async def _long_poll(self, request: Message) -> Message:
-        """Waits for messages or push entries. A gateway that stops cuts the wait short."""
+        """Waits for messages or the entries of a feed. A gateway that stops cuts the wait short."""
         with self._shared.streams.open("polls") as end:
             polling = asyncio.create_task(self.caller.call(self._method, request, self._timeout_s))
             try:
@@ -148,6 +148,8 @@ class Call:
                 polling.cancel()
         if type(request) is push_pb2.LeasePushEntriesRequest:
             return push_pb2.LeasePushEntriesResponse()  # the worker asks another gateway
+        if type(request) is change_pb2.LeaseChangesRequest:
+            return change_pb2.LeaseChangesResponse()
         request.ClearField("wait")
         return await self.caller.call(self._method, request, self._timeout_s)
 

@@ -46,7 +46,7 @@ _KINDS = {
         ("RegisterDevice", "SetPushToken", "GrantLease", "OpenSession", "GetSession"), Kind.SET_UP
     ),
     **dict.fromkeys(("MarkRead", "AcknowledgeMessages", "AcknowledgePushEntries"), Kind.FOLLOW_UP),
-    **dict.fromkeys(("KeepAliveLease", "RevokeLease", "CloseSession"), Kind.FOLLOW_UP),
+    **dict.fromkeys(("KeepAliveLease", "RevokeLease", "CloseSession", "AcknowledgeChanges"), Kind.FOLLOW_UP),
 }
 
 ValueT = TypeVar("ValueT")

@@ -14,6 +14,7 @@ that never was:
 - JWTs issued so far are refused: any of them may have been revoked since.
 - Leases end, with their keys and sessions: whoever held one may have lost it to somebody else.
 - The media store is read-only until it is adopted: the old cluster may still be using it.
+- Every subscription of the change feed reports a gap.
 - Registered clients are forgotten with their answers: a number may have been answered that is not in here.
 """
 
@@ -27,6 +28,7 @@ from kvraft.machine.machine import Machine
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.accounts import prekeys
 from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import keys as user_keys
 from kvraft.machine.users.core.rows import find_user, users_after
 from kvraft.machine.users.core.space import Touched, UserSpace
@@ -47,6 +49,7 @@ def begin_anew(state: StateTransaction, revision: int, now_ms: int) -> None:
     revocations.after_restore(users)
     media.after_restore(users)
     inbox.after_restore(users)
+    recording.after_restore(users)
     lease_commands.end_all(users)
     for row_key, row in _clients(state):
         state.delete(row_key, row)

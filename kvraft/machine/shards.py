@@ -30,7 +30,7 @@ from kvraft.storage.interfaces import StateReader, StateTransaction
 HOME = SHARDS
 """Stands for the rows that stay in cell 0, such as keys and leases."""
 FEED = HOME + 1
-"""Stands for a cell's own push feed."""
+"""Stands for a cell's own part of the push feed or the change feed."""
 
 ABSENT, OWNED, LEAVING, FROZEN, INCOMING, CLEANING = range(6)
 """Statuses of a shard in one cell."""
@@ -47,7 +47,7 @@ OWNERS, DUE = b"\x04", b"\x06"
 """Followed by a slot."""
 
 _SLOT_AT = {0x04: 1, 0x05: 5, 0x06: 1}
-_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11, 0x10: 9}
+_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11, 0x10: 9, 0x18: 18}
 _PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
 _INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _PUSH_FEED)))
 _MEDIA_STORE = b"\x0f\x00"

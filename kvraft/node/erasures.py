@@ -19,8 +19,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from kvraft.machine import erased_answers
-from kvraft.machine.cells import residue
 from kvraft.machine.users.auth import audit
+from kvraft.machine.users.core import rewrites
 from kvraft.storage.interfaces import StateReader, StateStore
 
 
@@ -55,7 +55,7 @@ class Erasures:
         for entry in audit.erasures_after(state, last_revision):
             self.applied(entry.revision, entry.time.ToMilliseconds())
             last_revision = entry.revision
-        revision, clock_ms = residue.latest(state)
+        revision, clock_ms = rewrites.latest(state)
         if revision > last_revision:
             self.applied(revision, clock_ms)
 
@@ -85,4 +85,4 @@ def cleanable_revision(state: StateReader, revision: int) -> int:
     erased: answers from before a later erasure may tell of what it erased."""
     erased_before = erased_answers.erased_before(state)
     has_later = next(audit.erasures_after(state, erased_before), None) is not None
-    return erased_before if has_later or residue.latest(state)[0] > erased_before else revision
+    return erased_before if has_later or rewrites.latest(state)[0] > erased_before else revision

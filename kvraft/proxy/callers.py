@@ -38,6 +38,7 @@ from kvraft.proxy.policy import Allowance
 from kvraft.proxy.pool import PooledFailover
 from kvraft.proxy.routing import AnyCell, Nodes, Way
 from kvraft.v1 import (
+    change_pb2,
     cluster_pb2,
     common_pb2,
     kv_pb2,
@@ -55,8 +56,14 @@ TOGETHER_BYTES_MAX = REQUEST_BYTES_MAX - 64
 """Of a write that travels with others: what it is wrapped in counts, too."""
 _WAIT_S_MAX = 3_600.0
 _WAIT_PRECISION_S = 0.1
-_LONG_POLLS = (message_pb2.PullMessagesRequest, push_pb2.LeasePushEntriesRequest)
+_LONG_POLLS = (
+    message_pb2.PullMessagesRequest,
+    push_pb2.LeasePushEntriesRequest,
+    change_pb2.LeaseChangesRequest,
+)
 _PUSH_FEED = (push_pb2.LeasePushEntriesRequest, push_pb2.AcknowledgePushEntriesRequest)
+_OF_SUBSCRIPTIONS = (message_pb2.UpdateSubscriptionRequest, message_pb2.DeleteSubscriptionRequest)
+"""Only their own RPCs wait for all cells."""
 _AUTH = "/kvraft.v1.AuthService/"
 """Only cell 0 applies its writes."""
 _OF_MANY_USERS = (session_pb2.GetPresenceRequest, message_pb2.BatchSendMessagesRequest)
@@ -364,10 +371,12 @@ class Service(Caller):
 async def _long_poll(
     failover: Failover,
     method: Method[Message],
-    request: message_pb2.PullMessagesRequest | push_pb2.LeasePushEntriesRequest,
+    request: message_pb2.PullMessagesRequest
+    | push_pb2.LeasePushEntriesRequest
+    | change_pb2.LeaseChangesRequest,
     deadline_s: float | None,
 ) -> Message:
-    """Pulls messages or leases push entries. The wait adds to the gateway's timeout, but not to `deadline_s`,
+    """Pulls messages or leases from a feed. The wait adds to the gateway's timeout, but not to `deadline_s`,
     which a caller has set. After a failover only the rest of the wait remains. Entries that a lost attempt
     has leased return to the feed by themselves. Raises KvraftError."""
     is_deduplicated = isinstance(request, push_pb2.LeasePushEntriesRequest) and request.HasField("request_id")
@@ -399,12 +408,13 @@ def _fits_pipeline(request: Any) -> bool:
         and not _is_ephemeral(request)
         and not is_long_poll(request)
         and type(request) is not session_pb2.RevokeSessionsRequest  # takes up to a second
+        and not isinstance(request, _OF_SUBSCRIPTIONS)
         and request.ByteSize() <= TOGETHER_BYTES_MAX
     )
 
 
 def is_long_poll(request: Any) -> bool:
-    """Returns whether a request waits at the node for messages or push entries."""
+    """Returns whether a request waits at the node for messages or the entries of a feed."""
     return type(request) in _LONG_POLLS and request.HasField("wait")
 
 

@@ -30,6 +30,7 @@ from kvraft.rpc.registry import client_services, handlers
 from kvraft.rpc.sending import READER_TIMEOUT_S
 from kvraft.rpc.unary_batches import UnaryBatches
 from kvraft.rpc.users.admin_service import AdminServicer
+from kvraft.rpc.users.change_service import ChangeServicer
 from kvraft.rpc.users.contact_service import ContactServicer
 from kvraft.rpc.users.group_service import GroupServicer
 from kvraft.rpc.users.history_service import HistoryServicer
@@ -90,6 +91,7 @@ class ClientPort:
             "HistoryService": HistoryServicer(node, headers),
             "SettingsService": SettingsServicer(node, headers),
             "PushService": PushServicer(node, headers, writes),
+            "ChangeService": ChangeServicer(node, headers, writes),
             "MediaService": self.media,
             "AuthService": AuthServicer(node, headers, self.authority),
             "AdminService": AdminServicer(

@@ -120,7 +120,7 @@ class Rights:
             case "users" if access in self._users:
                 return wanted.users.startswith(self._users[access])
             case "resource" if access in self._resources:
-                if wanted.resource == operation_pb2.RESOURCE_PUSH_FEED:
+                if wanted.resource in (operation_pb2.RESOURCE_PUSH_FEED, operation_pb2.RESOURCE_CHANGE_FEED):
                     return self._may_use(access, wanted.resource)
                 return wanted.resource in self._resources[access]
             case _:
@@ -133,6 +133,8 @@ class Rights:
             return self._may_write  # to register as a client, which whoever writes has to
         if resource == operation_pb2.RESOURCE_PUSH_FEED and "" in self._users[access]:
             return True  # the feed holds only data of users
+        if resource == operation_pb2.RESOURCE_CHANGE_FEED and "" in self._users[_ADMIN]:
+            return True  # such a caller may export every user
         return resource in self._resources[access]
 
     def _check_values(self, access: operation_pb2.Access, field: Field, values: Sequence[Any]) -> None:
@@ -199,4 +201,5 @@ def _words(resource: operation_pb2.Resource) -> str:
         operation_pb2.RESOURCE_AUTH: "auth settings",
         operation_pb2.RESOURCE_ALL_DATA: "all stored data",
         operation_pb2.RESOURCE_PUSH_FEED: "the push feed",
+        operation_pb2.RESOURCE_CHANGE_FEED: "the change feed",
     }[resource]

@@ -79,12 +79,25 @@ from kvraft.v1.message_pb2 import BindMediaStoreCommand as BindMediaStoreCommand
 from kvraft.v1.message_pb2 import BindMediaStoreResponse as BindMediaStoreResponse
 from kvraft.v1.message_pb2 import ForgetMediaCommand as ForgetMediaCommand
 from kvraft.v1.message_pb2 import ForgetMediaResponse as ForgetMediaResponse
+from kvraft.v1.message_pb2 import Subscription as Subscription
+from kvraft.v1.message_pb2 import ChangeEvent as ChangeEvent
+from kvraft.v1.message_pb2 import ChangeBatch as ChangeBatch
+from kvraft.v1.message_pb2 import UpdateSubscriptionRequest as UpdateSubscriptionRequest
+from kvraft.v1.message_pb2 import UpdateSubscriptionResponse as UpdateSubscriptionResponse
+from kvraft.v1.message_pb2 import DeleteSubscriptionRequest as DeleteSubscriptionRequest
+from kvraft.v1.message_pb2 import DeleteSubscriptionResponse as DeleteSubscriptionResponse
+from kvraft.v1.message_pb2 import AcknowledgeChangesRequest as AcknowledgeChangesRequest
+from kvraft.v1.message_pb2 import ChangeResult as ChangeResult
+from kvraft.v1.message_pb2 import AcknowledgeChangesResponse as AcknowledgeChangesResponse
+from kvraft.v1.message_pb2 import LeaseChangesCommand as LeaseChangesCommand
+from kvraft.v1.message_pb2 import LeaseChangesResult as LeaseChangesResult
 from kvraft.v1.message_pb2 import ContentType as ContentType
 from kvraft.v1.message_pb2 import MembershipChange as MembershipChange
 from kvraft.v1.message_pb2 import SendView as SendView
 from kvraft.v1.message_pb2 import SendOutcome as SendOutcome
 from kvraft.v1.message_pb2 import PushTokenKind as PushTokenKind
 from kvraft.v1.message_pb2 import PushOutcome as PushOutcome
+from kvraft.v1.message_pb2 import ChangeKind as ChangeKind
 
 DESCRIPTOR: _descriptor.FileDescriptor
 CONTENT_TYPE_UNSPECIFIED: _message_pb2.ContentType
@@ -120,6 +133,13 @@ PUSH_OUTCOME_UNSPECIFIED: _message_pb2.PushOutcome
 PUSH_OUTCOME_SENT: _message_pb2.PushOutcome
 PUSH_OUTCOME_RETRY: _message_pb2.PushOutcome
 PUSH_OUTCOME_TOKEN_INVALID: _message_pb2.PushOutcome
+CHANGE_KIND_UNSPECIFIED: _message_pb2.ChangeKind
+CHANGE_KIND_SEND: _message_pb2.ChangeKind
+CHANGE_KIND_EDIT: _message_pb2.ChangeKind
+CHANGE_KIND_DELETION: _message_pb2.ChangeKind
+CHANGE_KIND_GROUP: _message_pb2.ChangeKind
+CHANGE_KIND_ERASURE: _message_pb2.ChangeKind
+CHANGE_KIND_GAP: _message_pb2.ChangeKind
 
 class HistoryDirection(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()

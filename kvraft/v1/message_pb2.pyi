@@ -64,6 +64,16 @@ class PushOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     PUSH_OUTCOME_SENT: _ClassVar[PushOutcome]
     PUSH_OUTCOME_RETRY: _ClassVar[PushOutcome]
     PUSH_OUTCOME_TOKEN_INVALID: _ClassVar[PushOutcome]
+
+class ChangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CHANGE_KIND_UNSPECIFIED: _ClassVar[ChangeKind]
+    CHANGE_KIND_SEND: _ClassVar[ChangeKind]
+    CHANGE_KIND_EDIT: _ClassVar[ChangeKind]
+    CHANGE_KIND_DELETION: _ClassVar[ChangeKind]
+    CHANGE_KIND_GROUP: _ClassVar[ChangeKind]
+    CHANGE_KIND_ERASURE: _ClassVar[ChangeKind]
+    CHANGE_KIND_GAP: _ClassVar[ChangeKind]
 CONTENT_TYPE_UNSPECIFIED: ContentType
 CONTENT_TYPE_TEXT: ContentType
 CONTENT_TYPE_VOICE: ContentType
@@ -97,6 +107,13 @@ PUSH_OUTCOME_UNSPECIFIED: PushOutcome
 PUSH_OUTCOME_SENT: PushOutcome
 PUSH_OUTCOME_RETRY: PushOutcome
 PUSH_OUTCOME_TOKEN_INVALID: PushOutcome
+CHANGE_KIND_UNSPECIFIED: ChangeKind
+CHANGE_KIND_SEND: ChangeKind
+CHANGE_KIND_EDIT: ChangeKind
+CHANGE_KIND_DELETION: ChangeKind
+CHANGE_KIND_GROUP: ChangeKind
+CHANGE_KIND_ERASURE: ChangeKind
+CHANGE_KIND_GAP: ChangeKind
 
 class MediaRef(_message.Message):
     __slots__ = ("uri", "size_bytes", "mime_type", "sha256")
@@ -1140,3 +1157,129 @@ class ForgetMediaCommand(_message.Message):
 class ForgetMediaResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class Subscription(_message.Message):
+    __slots__ = ("name", "kinds", "include_payloads", "max_age", "max_bytes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KINDS_FIELD_NUMBER: _ClassVar[int]
+    INCLUDE_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+    MAX_AGE_FIELD_NUMBER: _ClassVar[int]
+    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    kinds: _containers.RepeatedScalarFieldContainer[ChangeKind]
+    include_payloads: bool
+    max_age: _duration_pb2.Duration
+    max_bytes: int
+    def __init__(self, name: _Optional[str] = ..., kinds: _Optional[_Iterable[_Union[ChangeKind, str]]] = ..., include_payloads: _Optional[bool] = ..., max_age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_bytes: _Optional[int] = ...) -> None: ...
+
+class ChangeEvent(_message.Message):
+    __slots__ = ("kind", "revision", "time", "message", "erased_user_id", "lost_events", "has_history", "blocked", "content_removed", "redacted")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    TIME_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ERASED_USER_ID_FIELD_NUMBER: _ClassVar[int]
+    LOST_EVENTS_FIELD_NUMBER: _ClassVar[int]
+    HAS_HISTORY_FIELD_NUMBER: _ClassVar[int]
+    BLOCKED_FIELD_NUMBER: _ClassVar[int]
+    CONTENT_REMOVED_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_FIELD_NUMBER: _ClassVar[int]
+    kind: ChangeKind
+    revision: int
+    time: _timestamp_pb2.Timestamp
+    message: Message
+    erased_user_id: str
+    lost_events: int
+    has_history: bool
+    blocked: bool
+    content_removed: bool
+    redacted: bool
+    def __init__(self, kind: _Optional[_Union[ChangeKind, str]] = ..., revision: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., erased_user_id: _Optional[str] = ..., lost_events: _Optional[int] = ..., has_history: _Optional[bool] = ..., blocked: _Optional[bool] = ..., content_removed: _Optional[bool] = ..., redacted: _Optional[bool] = ...) -> None: ...
+
+class ChangeBatch(_message.Message):
+    __slots__ = ("partition", "lease_revision", "events", "attempt")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    EVENTS_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    lease_revision: int
+    events: _containers.RepeatedCompositeFieldContainer[ChangeEvent]
+    attempt: int
+    def __init__(self, partition: _Optional[int] = ..., lease_revision: _Optional[int] = ..., events: _Optional[_Iterable[_Union[ChangeEvent, _Mapping]]] = ..., attempt: _Optional[int] = ...) -> None: ...
+
+class UpdateSubscriptionRequest(_message.Message):
+    __slots__ = ("subscription", "request_id")
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    subscription: Subscription
+    request_id: _common_pb2.RequestId
+    def __init__(self, subscription: _Optional[_Union[Subscription, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class UpdateSubscriptionResponse(_message.Message):
+    __slots__ = ("header", "subscription")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    subscription: Subscription
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., subscription: _Optional[_Union[Subscription, _Mapping]] = ...) -> None: ...
+
+class DeleteSubscriptionRequest(_message.Message):
+    __slots__ = ("subscription", "request_id")
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    subscription: str
+    request_id: _common_pb2.RequestId
+    def __init__(self, subscription: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class DeleteSubscriptionResponse(_message.Message):
+    __slots__ = ("header", "deleted")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    deleted: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
+
+class AcknowledgeChangesRequest(_message.Message):
+    __slots__ = ("subscription", "results", "request_id")
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    subscription: str
+    results: _containers.RepeatedCompositeFieldContainer[ChangeResult]
+    request_id: _common_pb2.RequestId
+    def __init__(self, subscription: _Optional[str] = ..., results: _Optional[_Iterable[_Union[ChangeResult, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class ChangeResult(_message.Message):
+    __slots__ = ("partition", "lease_revision", "retry_delay")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    RETRY_DELAY_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    lease_revision: int
+    retry_delay: _duration_pb2.Duration
+    def __init__(self, partition: _Optional[int] = ..., lease_revision: _Optional[int] = ..., retry_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class AcknowledgeChangesResponse(_message.Message):
+    __slots__ = ("header", "acknowledged")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    acknowledged: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ...) -> None: ...
+
+class LeaseChangesCommand(_message.Message):
+    __slots__ = ("subscription", "max_events", "lease_ms")
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    MAX_EVENTS_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    subscription: str
+    max_events: int
+    lease_ms: int
+    def __init__(self, subscription: _Optional[str] = ..., max_events: _Optional[int] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+
+class LeaseChangesResult(_message.Message):
+    __slots__ = ("batches",)
+    BATCHES_FIELD_NUMBER: _ClassVar[int]
+    batches: _containers.RepeatedCompositeFieldContainer[ChangeBatch]
+    def __init__(self, batches: _Optional[_Iterable[_Union[ChangeBatch, _Mapping]]] = ...) -> None: ...

@@ -17,6 +17,7 @@ class Resource(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RESOURCE_AUTH: _ClassVar[Resource]
     RESOURCE_ALL_DATA: _ClassVar[Resource]
     RESOURCE_PUSH_FEED: _ClassVar[Resource]
+    RESOURCE_CHANGE_FEED: _ClassVar[Resource]
 
 class Access(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -38,6 +39,7 @@ RESOURCE_STREAM: Resource
 RESOURCE_AUTH: Resource
 RESOURCE_ALL_DATA: Resource
 RESOURCE_PUSH_FEED: Resource
+RESOURCE_CHANGE_FEED: Resource
 ACCESS_UNSPECIFIED: Access
 ACCESS_READ: Access
 ACCESS_WRITE: Access

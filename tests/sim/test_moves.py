@@ -15,7 +15,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, moves, residue
 from kvraft.machine.results import Answer, Failed
-from kvraft.machine.users.core import keys, outbox
+from kvraft.machine.users.core import keys, outbox, rewrites
 from kvraft.machine.users.queues import bodies, queues
 from kvraft.node.cells import host, mover
 from tests.sim.cells.at_rest import check_state
@@ -295,7 +295,7 @@ def test_the_destination_rewrites_its_files_only_for_an_erased_user(erasure: str
             if command.chunk == 1 and erasure == "during the copy":
                 site.do(erase_user={"user_id": MEMBERS[1]})
             elif command.step == ShardCommand.STEP_ADOPT and not noted:
-                noted.append(residue.latest(site.other.state)[0] == site.other.leader.revision)
+                noted.append(rewrites.latest(site.other.state)[0] == site.other.leader.revision)
 
         site.on_step = on_step
         await site.move([first_shard(MEMBERS[1])], 1)

@@ -118,6 +118,21 @@ class PushRow(_message.Message):
     notified_revision: int
     def __init__(self, token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., create_ms: _Optional[int] = ..., ready_ms: _Optional[int] = ..., return_ms: _Optional[int] = ..., lease_revision: _Optional[int] = ..., leased_seq: _Optional[int] = ..., notified_seq: _Optional[int] = ..., attempts: _Optional[int] = ..., voip_token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., registration: _Optional[_Union[PushRow.Registration, _Mapping]] = ..., voip_registration: _Optional[_Union[PushRow.Registration, _Mapping]] = ..., last_attempt_ms: _Optional[int] = ..., last_outcome: _Optional[_Union[_message_pb2.PushOutcome, str]] = ..., last_alerted: _Optional[bool] = ..., notified_revision: _Optional[int] = ...) -> None: ...
 
+class SubscriptionsRow(_message.Message):
+    __slots__ = ("items", "revision")
+    class Item(_message.Message):
+        __slots__ = ("id", "subscription")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+        id: int
+        subscription: _message_pb2.Subscription
+        def __init__(self, id: _Optional[int] = ..., subscription: _Optional[_Union[_message_pb2.Subscription, _Mapping]] = ...) -> None: ...
+    ITEMS_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    items: _containers.RepeatedCompositeFieldContainer[SubscriptionsRow.Item]
+    revision: int
+    def __init__(self, items: _Optional[_Iterable[_Union[SubscriptionsRow.Item, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
+
 class PrekeysRow(_message.Message):
     __slots__ = ("identity_key", "signed_prekey")
     IDENTITY_KEY_FIELD_NUMBER: _ClassVar[int]

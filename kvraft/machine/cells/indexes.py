@@ -5,6 +5,7 @@ from __future__ import annotations
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine import shards
+from kvraft.machine.users.changes import change_rows
 from kvraft.machine.users.core import keys, outbox, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history_rows
@@ -31,6 +32,8 @@ def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes |
         space.delete(row_key, previous)
     if row_key.startswith(shards.OWNERS) and (index := keys.SESSION_INDEXES.get(row_key[_KIND_AT])):
         _index_lease(space, index, keys.session_of_lease_row(row_key)[0], keys.slot_of_row(row_key))
+    if row_key.startswith(shards.OWNERS) and row_key[_KIND_AT] == keys.RowKind.CHANGES:
+        change_rows.count_moved(space, row_key, row, previous)
     if _is_media_file(row_key):
         for sign, each in ((-1, previous), (1, row)):
             if each is not None:
@@ -49,6 +52,8 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
     if not row_key.startswith(shards.OWNERS):
         return []
     kind = row_key[_KIND_AT]
+    if kind == keys.RowKind.CHANGES:
+        return [(each, keys.NO_ROW) for each in change_rows.index_keys(row_key, row)]
     if kind == keys.RowKind.OUTBOX:
         index_key = outbox.index_key_of(row_key, row)
         return [] if index_key is None else [(index_key, keys.NO_ROW)]

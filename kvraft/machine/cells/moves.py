@@ -26,6 +26,7 @@ from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import gateway_leases
+from kvraft.machine.users.core import rewrites
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies
 from kvraft.machine.work import PAGE_BYTES
@@ -234,7 +235,7 @@ def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     space.advance_to(row.seal.revision + 1)
     is_clean = space.level >= features.MOVES_WITHOUT_REWRITE and row.seal.HasField("clean_notice_revision")
     if not is_clean or residue.notice(space.state).revision > row.seal.clean_notice_revision:
-        residue.note(space)  # the imported rows and answers may be of a user who has just been erased
+        rewrites.note(space)  # the imported rows and answers may be of a user who has just been erased
     floor = space.get(shards.SEQUENCE_FLOOR)
     if row.seal.sequence_floor > int.from_bytes(floor or b""):
         space.put(shards.SEQUENCE_FLOOR, row.seal.sequence_floor.to_bytes(8), floor)
@@ -264,7 +265,7 @@ def _sweep(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
             break
     if max(work, body_work) >= SWEEP_WORK_MAX:
         return _store(space, row, row.phase)
-    residue.note(space)  # these users may be erased in their new cell
+    rewrites.note(space)  # these users may be erased in their new cell
     return _end(space, row, shards.ABSENT)
 
 

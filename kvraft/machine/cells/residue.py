@@ -1,7 +1,7 @@
 """Rows that this cell deleted for a user whom another cell erases, or may erase.
 
 Their bytes must leave this cell's files as after an erasure of its own (`kvraft.node.erasures`). The audit
-log has no entry for them, so one row records the latest such deletion.
+log has no entry for them, so one row records the latest such deletion (`rewrites`).
 
 Any cell may hold such bytes: effects, attached rows and session changes pass through its log. An erasure is
 therefore reported to cell 0, which sends an `ErasureNotice` to all cells.
@@ -9,30 +9,16 @@ therefore reported to cell 0, which sends an `ErasureNotice` to all cells.
 
 from __future__ import annotations
 
-import struct
 from itertools import islice
 
 from kvraft.internal.v1.cell_pb2 import ErasureNotice
 from kvraft.machine import shards
-from kvraft.machine.users.core import effects, outbox
+from kvraft.machine.users.core import effects, outbox, rewrites
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
 _CHANNELS_MAX = 2_000
 """A cell with more waiting channels does not count as settled."""
-_ROW = struct.Struct(">QQ")
-
-
-def note(space: UserSpace) -> None:
-    """Records that the current command has deleted such rows."""
-    space.touched.erased = space.revision
-    space.put(shards.RESIDUE, _ROW.pack(space.revision, space.clock_ms), space.get(shards.RESIDUE))
-
-
-def latest(state: StateReader) -> tuple[int, int]:
-    """Returns the revision and replicated time of the latest deletion, or zeros."""
-    revision, clock_ms = _ROW.unpack(state.get(shards.RESIDUE) or bytes(_ROW.size))
-    return revision, clock_ms
 
 
 def notice(state: StateReader) -> ErasureNotice:
@@ -53,13 +39,13 @@ def copy_notice(space: UserSpace, newer: ErasureNotice) -> None:
     if newer.revision > notice(space.state).revision:
         row = newer.SerializeToString(deterministic=True)
         space.put(shards.ERASURE_NOTICE, row, space.get(shards.ERASURE_NOTICE))
-        note(space)
+        rewrites.note(space)
 
 
 def note_if_overtaken(space: UserSpace, posted_ms: int) -> None:
     """Requires another rewrite for an outbox entry that is older than a known erasure."""
     if posted_ms <= notice(space.state).erase_ms:
-        note(space)
+        rewrites.note(space)
 
 
 def is_settled(state: StateReader, erase_ms: int) -> bool:

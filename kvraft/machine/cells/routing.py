@@ -21,8 +21,12 @@ _OPERATIONS = {
     kind: operations()[request] for kind, request in carried(user_data_pb2.UserDataCommand).items()
 }
 _OWNERS = {kind: [attrgetter(path) for path in operation.owners] for kind, operation in _OPERATIONS.items()}
-_OF_RESOURCES = {operation_pb2.RESOURCE_AUTH: HOME, operation_pb2.RESOURCE_PUSH_FEED: FEED}
-_OF_CELL_0 = ("bind_media_store", "update_quotas")
+_OF_RESOURCES = {
+    operation_pb2.RESOURCE_AUTH: HOME,
+    operation_pb2.RESOURCE_PUSH_FEED: FEED,
+    operation_pb2.RESOURCE_CHANGE_FEED: FEED,
+}
+_OF_CELL_0 = ("bind_media_store", "update_quotas", "update_subscription", "delete_subscription")
 _OF_EVERY_CELL = ("expire", "cell", "list", None)
 
 

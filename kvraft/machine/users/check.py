@@ -13,6 +13,7 @@ from itertools import islice
 from kvraft.machine import shards
 from kvraft.machine.users.accounts import account_check
 from kvraft.machine.users.auth import audit
+from kvraft.machine.users.changes import change_check
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, UNREADABLE, UNREADABLE_ROW, Report, read_row
 from kvraft.machine.users.groups.group_check import GroupCheck
@@ -28,6 +29,7 @@ _OwnerCheck = account_check.UserCheck | GroupCheck | HistoryCheck
 _Decode = Callable[[bytes], object]
 _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
     history_rows.TIMER: history_check.deadline,
+    **change_check.DEADLINES,
     push_feed.TIMER: push_check.deadline,
     media_rows.TAG: media_check.deadline,
 }
@@ -40,6 +42,7 @@ class StateCheck(Report):
     def __init__(self, state: StateReader) -> None:
         super().__init__(shards.served(state, shards.COMPLETE), is_sharded=shards.cell(state) is not None)
         self._media = media_check.MediaCheck(self)
+        self._changes = change_check.ChangeCheck(self)
         self._rows = self._check(state)
         self.checked_rows = 0
         self.progress = 0.0
@@ -59,6 +62,7 @@ class StateCheck(Report):
             yield from account_check.check_lease_slots(self, index)
         yield from self._readable(keys.SENT, deduplication.check_row, "deduplication records")
         yield from queue_check.check_due_index(self)
+        yield from self._changes.shared_rows()
         yield from self._timers()
         yield from push_check.check_ready(self)
         yield from self._media.shared_rows()
@@ -76,6 +80,8 @@ class StateCheck(Report):
                 continue
             if kind is keys.RowKind.MEDIA_LINK:
                 self._media.link(row_key, row)
+            elif kind is keys.RowKind.CHANGES:
+                self._changes.row(row_key, row)
             elif kind is keys.RowKind.BODY:
                 queue_check.check_body(self, row_key, row)
             elif kind in keys.SESSION_INDEXES:

@@ -26,6 +26,7 @@ from kvraft.machine.users.accounts import (
     suspensions,
 )
 from kvraft.machine.users.auth import audit, rbac
+from kvraft.machine.users.changes import change_leases, subscriptions
 from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Declaration, Steps
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import group_commands

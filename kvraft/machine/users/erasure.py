@@ -17,6 +17,7 @@ from kvraft.machine import work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit, revocations
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement, previews
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
@@ -75,6 +76,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
         revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
+    recording.erased(space, user_id)
     effects.send(space, user_id, [effects.HOME], Effect(space, "erasure", True))
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None

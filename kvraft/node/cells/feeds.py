@@ -1,55 +1,73 @@
-"""Routes the commands of push workers. Each cell has its own push feed, and stores their results itself."""
+"""Routes the commands of push and change feed workers. Each cell has its own part of either feed, and stores
+the results itself."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import REMEMBERED_MS
+from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import keys
 from kvraft.machine.results import Answer, UserDataResult
+from kvraft.machine.users.changes import change_rows, subscriptions
 from kvraft.machine.users.queues import push_feed
 from kvraft.node.cells.host import RoutingHost
-from kvraft.v1 import push_pb2
 
+Range = tuple[bytes, bytes]
 Propose = Callable[[int], Awaitable[Answer]]
 """Applies the command in a cell, with retries. Raises RequestError."""
 
 
 async def apply(host: RoutingHost, command: Command, propose: Propose) -> Answer:
     """Returns the combined result of a lease or an acknowledgement. Raises RequestError."""
-    if command.user_data.HasField("lease_push_entries"):
-        return await _lease(host, command.shard_key, propose)
-    return await _acknowledge(host, command.user_data.acknowledge_push_entries, propose)
+    data = command.user_data
+    match data.WhichOneof("command"):
+        case "lease_push_entries":
+            return await _lease(host, push_feed.READY, command.shard_key, propose)
+        case "lease_changes":
+            if (subscription := subscriptions.find(host.state, data.lease_changes.subscription)) is None:
+                raise RequestError.of(Reason.SUBSCRIPTION_NOT_FOUND)
+            ready = change_rows.pending_range(subscription.id, is_leased=False)
+            return await _lease(host, ready, command.shard_key, propose)
+        case "acknowledge_changes":
+            return await _acknowledge(
+                host, [each.partition for each in data.acknowledge_changes.results], propose
+            )
+        case _:
+            results = data.acknowledge_push_entries.results
+            return await _acknowledge(host, [shard_of(each.user_id) for each in results], propose)
 
 
-async def _lease(host: RoutingHost, shard_key: bytes, propose: Propose) -> Answer:
-    """Leases from one cell. A retry goes to the cell that has stored a result."""
-    feeds = await _read_feeds(host, shard_key)
+async def _lease(host: RoutingHost, index: Range, shard_key: bytes, propose: Propose) -> Answer:
+    """Leases from one cell that has a row in `index`. A retry goes to the cell that has stored a result."""
+    feeds = await _read_feeds(host, index, shard_key)
     stored = [cell_id for cell_id, feed in feeds if any(row.HasField("value") for row in feed.rows)]
     ready = [cell_id for cell_id, feed in feeds if any(page.rows for page in feed.pages)]
     *others, last = stored or ready or [host.cell_id]
     for cell_id in others:
         answer = await propose(cell_id)
-        response = answer.result.response if isinstance(answer.result, UserDataResult) else None
-        if not isinstance(response, push_pb2.LeasePushEntriesResponse) or response.entries:
+        if not isinstance(answer.result, UserDataResult) or answer.result.response.ByteSize():
             return answer
     return await propose(last)
 
 
-async def _read_feeds(host: RoutingHost, shard_key: bytes) -> list[tuple[int, ReadRowsResponse]]:
+async def _read_feeds(
+    host: RoutingHost, index: Range, shard_key: bytes
+) -> list[tuple[int, ReadRowsResponse]]:
     """Returns each available cell's first entry and stored result, in an order that the key determines."""
     cell_ids = sorted({host.cell_id, *host.shard_map().owners})
     first = (shard_key or host.random_key())[0] % len(cell_ids)
     cell_ids = cell_ids[first:] + cell_ids[:first]
     today = host.time_ms() // REMEMBERED_MS  # the clock of another cell may be past midnight
     rows = [row for day in (today + 1, today - 1) for row in keys.keyed_answer_keys(day, "", shard_key)]
-    start, end = push_feed.READY
+    start, end = index
 
     async def read(cell_id: int) -> ReadRowsResponse | None:
         request = ReadRowsRequest(
@@ -61,10 +79,8 @@ async def _read_feeds(host: RoutingHost, shard_key: bytes) -> list[tuple[int, Re
     return [(cell_id, feed) for cell_id, feed in feeds if feed is not None]
 
 
-async def _acknowledge(
-    host: RoutingHost, request: push_pb2.AcknowledgePushEntriesRequest, propose: Propose
-) -> Answer:
-    """Every cell gets the whole request, and skips the results for users whom it does not serve."""
+async def _acknowledge(host: RoutingHost, shards: list[int], propose: Propose) -> Answer:
+    """Every cell gets the whole request, and skips the results for shards that it does not serve."""
 
     async def in_cell(cell_id: int) -> Answer | RequestError:
         try:
@@ -73,17 +89,18 @@ async def _acknowledge(
             return error
 
     owners = host.shard_map().owners
-    cell_ids = sorted({owners[shard_of(each.user_id)] for each in request.results})
+    cell_ids = sorted({owners[each] for each in shards}) or [host.cell_id]
     outcomes = await asyncio.gather(*map(in_cell, cell_ids))
     answers = [each for each in outcomes if isinstance(each, Answer)]
     if failures := [each for each in outcomes if isinstance(each, RequestError)]:
         if answers:
             raise errors.outcome_unknown(f"only some cells applied the results ({failures[0].reason.name})")
         raise max(failures, key=lambda error: error.applied == "unknown")
-    total = push_pb2.AcknowledgePushEntriesResponse()
+    results = []
     for answer in answers:
-        response = answer.result.response if isinstance(answer.result, UserDataResult) else None
-        if not isinstance(response, push_pb2.AcknowledgePushEntriesResponse):
+        if not isinstance(answer.result, UserDataResult):
             return answer
-        total.acknowledged += response.acknowledged
-    return Answer(max(each.revision for each in answers), UserDataResult("acknowledge_push_entries", total))
+        results.append(answer.result)
+    responses: list[Any] = [each.response for each in results]
+    total = type(responses[0])(acknowledged=sum(each.acknowledged for each in responses))
+    return Answer(max(each.revision for each in answers), UserDataResult(results[0].kind, total))

@@ -16,6 +16,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import shards
 from kvraft.machine.cells.foreign import without_content
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.commands import declaration_of, reads_of
 from kvraft.node.cells import remote_rows, urgent
 from kvraft.node.cells.host import RoutingHost
@@ -52,10 +53,31 @@ class ForeignRows:
     async def attach(self, parts: Sequence[Part], *, is_repeated: bool = False) -> None:
         """Returns when every command has been passed on."""
         reads = [(part, reads_of(part.command.user_data)) for part in parts]
-        self._on_attached([part for part, read in reads if read is None])
+        replies = {part: None for part, read in reads if read is None and follows_events(self._host, part)}
+        self._on_attached([part for part, read in reads if read is None and part not in replies])
         wanted = [(part, read if is_repeated else _with_backlog(part, read)) for part, read in reads if read]
         # Large rows take more rounds, because a response is limited.
-        await self._round(wanted, remote_rows.ROUNDS_MAX + len(parts))
+        reading = self._round(wanted, remote_rows.ROUNDS_MAX + len(parts))
+        await (asyncio.gather(reading, self._follow_events(list(replies))) if replies else reading)
+
+    async def _follow_events(self, parts: list[Part]) -> None:
+        """Delivers the effects that sends must follow (`follows_events`), if their cells are available."""
+
+        def read(state: StateReader) -> list[urgent.Backlog]:
+            senders = (shard_of(part.command.user_data.send_message.message.sender_id) for part in parts)
+            return [
+                urgent.backlog(state, each, [part.shard]) for each, part in zip(senders, parts, strict=True)
+            ]
+
+        async def follow(part: Part, backlog: urgent.Backlog) -> None:
+            await urgent.deliver(self._host, backlog, self._retries)
+            self._on_attached([part])
+
+        backlogs = await remote_rows.RemoteRows(self._host, is_fresh=False).run(read, is_optional=True)
+        self._on_attached([part for part, backlog in zip(parts, backlogs, strict=True) if not backlog])
+        for part, backlog in zip(parts, backlogs, strict=True):
+            if backlog:
+                self._branch(part, follow(part, backlog))
 
     async def _round(self, wanted: list[_Wanted], rounds_left: int) -> None:
         attached, lacking, requests = [], list[_Lacking](), dict[int, ReadRowsRequest]()
@@ -167,6 +189,17 @@ class ForeignRows:
             self._on_failed([part for part, _ in wanted], final, cell_id)
         else:
             await self._round(wanted, rounds_left)
+
+
+def follows_events(host: RoutingHost, part: Part) -> bool:
+    """Returns whether a command is a direct send that may answer a message whose change feed event is still
+    in an outbox."""
+    message, state = part.command.user_data.send_message.message, host.state
+    if not (message.user_id and recording.follows(state, message.sender_id, message.user_id)):
+        return False
+    sender = shard_of(message.sender_id)
+    is_known = host.is_leading and host.serves_shard(sender)
+    return not is_known or bool(urgent.backlog(state, sender, [part.shard]))
 
 
 def _with_backlog(part: Part, read: Callable[[StateReader], object]) -> Callable[[StateReader], object]:

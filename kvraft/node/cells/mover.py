@@ -26,6 +26,7 @@ from kvraft.machine.cells import directory, moves, residue
 from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
+from kvraft.machine.users.core import rewrites
 from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
 from kvraft.node.erasures import cleanable_revision
@@ -260,7 +261,7 @@ class _Copy:
         while tracker.changed:
             await self._send_changes()
         seal.revision, seal.clock_ms = read_memory(host.state)
-        if self._clean_at > residue.latest(host.state)[0]:
+        if self._clean_at > rewrites.latest(host.state)[0]:
             seal.clean_notice_revision = residue.notice(host.state).revision
         seal.rows += tracker.digest.rows
         seal.digest = (seal.digest + tracker.digest.total(self._body_hashes.__getitem__)) & MASK

@@ -25,8 +25,9 @@ from kvraft.machine import features, plain
 from kvraft.machine.cells import routing
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.shards import FEED, HOME
+from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.commands import reads_of
-from kvraft.node.cells import feeds, request_ids, urgent
+from kvraft.node.cells import feeds, foreign_rows, request_ids, urgent
 from kvraft.node.cells.foreign_rows import ForeignRows
 from kvraft.node.cells.host import RoutingHost
 from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage
@@ -117,6 +118,7 @@ class Write:
     def _start(self) -> None:
         request, advance = self._request, partial(self._guarded, self._advance)
         commands = request.list.commands[:] if self._is_list else [request]
+        has_subscriptions = bool(subscriptions.of(self._host.state))
         for position, scanned in enumerate(plain.of_command(self._data, len(commands))):
             if self._is_list and isinstance(scanned, plain.Outgoing):  # needs no key
                 part = Part(commands[position], shard_of(scanned.user_id), scanned.user_id, advance)
@@ -125,6 +127,12 @@ class Write:
                     part.stage = Stage.READY
             else:
                 part = self._new_part(commands[position], position, advance)
+            if (
+                part.stage is Stage.READY
+                and has_subscriptions
+                and foreign_rows.follows_events(self._host, part)
+            ):
+                part.stage = Stage.PREPARING
             self._parts.append(part)
             self._open.append(part)
             if self._attempted is not None:

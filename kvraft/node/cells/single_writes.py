@@ -24,6 +24,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features
 from kvraft.machine.cells import inbox, routing
 from kvraft.machine.results import Answer, Failed
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.commands import declaration_of
 from kvraft.machine.users.core import incarnations, outbox
 from kvraft.node.cells import request_ids, router, urgent
@@ -32,6 +33,7 @@ from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import ListOptions, Outcome, Part, Stage
 from kvraft.node.cells.retry import Retries, in_doubt
 from kvraft.node.proposals import OnAnswer
+from kvraft.storage.interfaces import StateReader
 
 CALL_COMMANDS_MAX = 1_000
 COURIER_S_MIN, COURIER_CALLS = 0.05, 4
@@ -69,7 +71,7 @@ class _Write(Part):
     since_s: float
 
     def __init__(self, command: Command, owner_id: str, *, is_send: bool, sender_id: str) -> None:
-        """`sender_id`: of a send that is also stored with its sender."""
+        """`sender_id`: of a send that must follow the effects of its sender's shard."""
         super().__init__(command, shard_of(owner_id), owner_id, _nothing)
         self.stage = Stage.BUSY
         self.is_send = is_send
@@ -96,7 +98,7 @@ def _nothing() -> None:
     """A single write never waits for its turn: it has no earlier command."""
 
 
-def _write_of(command: Command) -> _Write | None:
+def _write_of(state: StateReader, command: Command) -> _Write | None:
     """Returns None for a command that needs the router in any cell."""
     if request_ids.has_id(command) or not (owner_id := routing.owner_of(command.user_data)):
         return None
@@ -106,7 +108,8 @@ def _write_of(command: Command) -> _Write | None:
         if message.group_id or message.HasField("media") or request.device_payloads:
             return None
         has_copies = request.keep_history or request.copy_to_sender
-        return _Write(command, owner_id, is_send=True, sender_id=message.sender_id if has_copies else "")
+        reads_sender = has_copies or recording.follows(state, message.sender_id, owner_id)
+        return _Write(command, owner_id, is_send=True, sender_id=message.sender_id if reads_sender else "")
     is_prerequisite = command.user_data.WhichOneof("command") in router.PREREQUISITES
     if is_prerequisite or declared.awaits or (declared.reads and declared.reads(request)):
         return None
@@ -137,7 +140,7 @@ class SingleWrites:
         on_answer: OnAnswer,
     ) -> bool:
         """Takes an encoded `Command`, or returns False if it is for the router."""
-        if options.on_progress or (write := _write_of(Command.FromString(data))) is None:
+        if options.on_progress or (write := _write_of(self._host.state, Command.FromString(data))) is None:
             return False
         if (order := options.order) is not None:
             if order.may_hold_back(write.owner_id):

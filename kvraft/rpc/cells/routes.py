@@ -38,6 +38,7 @@ _OF_SERVICES = {
     "LeaseService": Route.HOME,
     "ClusterService": Route.CONTACTED,
     "CellService": Route.HANDLER,
+    "ChangeService": Route.HANDLER,
     "PipelineService": Route.HANDLER,
     "DeviceService": Route.CONTACTED,
     "GatewayService": Route.CONTACTED,

@@ -16,6 +16,7 @@ Reads use the node's local state at the requested consistency level.
     receive_frames                     the responses of a delivery stream
     receive_relay, remote_presence     the parts of a stream that other cells serve
     ephemeral                          messages that are never stored
+    feed_polling                       long polling of the push feed and the change feed
     session_watch                      streams of session events
     presence_watch                     streams of presence changes
     media_upload, media_slots          one upload; limits on concurrent transfers

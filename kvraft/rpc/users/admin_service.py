@@ -17,7 +17,7 @@ from datetime import timedelta
 from kvraft.machine.cells import residue
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.core import keys, quotas
+from kvraft.machine.users.core import keys, quotas, rewrites
 from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
@@ -127,7 +127,7 @@ class AdminServicer(UserService):
             raise invalid("remote_erase_time", "must not be set on an unsharded cluster")
         state, rewrite_id = node.state, request.erasure_id
         is_settled = bool(rewrite_id) or residue.is_settled(state, erase_ms)
-        rewrite_id = rewrite_id or residue.latest(state)[0]
+        rewrite_id = rewrite_id or rewrites.latest(state)[0]
         progress = node.erasure(rewrite_id)
         response = admin_pb2.GetErasureResponse(
             header=self._header(),

@@ -28,6 +28,7 @@ _RESOURCES = (
     operation_pb2.RESOURCE_AUTH,
     operation_pb2.RESOURCE_ALL_DATA,
     operation_pb2.RESOURCE_PUSH_FEED,
+    operation_pb2.RESOURCE_CHANGE_FEED,
 )
 
 
@@ -43,6 +44,8 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
         resolve_placeholder(grant)
         if grant.resource == operation_pb2.RESOURCE_PUSH_FEED:
             feature_level.require(features.MESSENGER_OPTIONS, "a grant on the push feed")
+        if grant.resource == operation_pb2.RESOURCE_CHANGE_FEED:
+            feature_level.require(features.CHANGE_FEED, "a grant on the change feed")
         try:
             _check_grant(grant)
         except RequestError as error:

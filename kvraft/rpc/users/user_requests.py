@@ -24,6 +24,7 @@ from kvraft.rpc.rules import Write, invalid, number, within
 from kvraft.rpc.users import (  # noqa: F401 - importing a module registers its validators
     admin_requests,
     auth_requests,
+    change_requests,
     contact_requests,
     group_requests,
     media_requests,

@@ -13,6 +13,7 @@ from platform import python_version
 from typing import TYPE_CHECKING
 
 from kvraft.config.settings import ServerConfig
+from kvraft.machine.users.changes import backlog, subscriptions
 from kvraft.machine.users.core import timers
 from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import push_feed
@@ -115,6 +116,14 @@ def _push_entries(seen: Seen) -> Value:
 def _push_age(seen: Seen) -> Value:
     oldest = next(push_feed.ready(seen.node.state), None)
     return _seconds_since(seen, None if oldest is None else oldest[0])
+
+
+def _subscriptions(value_of: Callable[[backlog.Backlog, int], float]) -> Callable[[Seen], Labelled]:
+    """Reads something of every subscription's backlog, given the replicated time."""
+    return lambda seen: {
+        (each.name,): value_of(backlog.of(backlog.first_rows(seen.node.state, each.id)), seen.node.time_ms())
+        for each in subscriptions.of(seen.node.state)
+    }
 
 
 def _seconds_since(seen: Seen, time_ms: int | None) -> Value:
@@ -412,6 +421,34 @@ METRICS: tuple[Metric[Seen], ...] = (
         "kvraft_push_oldest_ready_seconds",
         "Time for which the oldest push feed entry has waited for a worker; 0 if none is waiting.",
         _push_age,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_change_feed_backlog_events",
+        "Unacknowledged events of a subscription in this cell.",
+        _subscriptions(lambda found, _: found.events),
+        ("subscription",),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_change_feed_backlog_bytes",
+        "Their size in bytes, which the subscription's `max_bytes` limits.",
+        _subscriptions(lambda found, _: found.size_bytes),
+        ("subscription",),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_change_feed_lag_seconds",
+        "Age of a subscription's oldest unacknowledged event or gap in this cell; 0 if there is none.",
+        _subscriptions(lambda found, time_ms: found.lag_ms(time_ms) / 1000),
+        ("subscription",),
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_change_feed_dropped_events_total",
+        "Events of a subscription that this cell has dropped. Workers receive a gap instead.",
+        _subscriptions(lambda found, _: found.dropped),
+        ("subscription",),
     ),
     Metric(
         GAUGE,

@@ -18,6 +18,7 @@ def test_reads_that_are_not_forwarded_are_those_that_reach_other_cells_themselve
         "ListCells",
         "ListQueues",
         "ListSessions",
+        "ListSubscriptions",
         "WatchPresence",
     }
     assert {name for name, route in reads.items() if route is Route.CONTACTED} == {

@@ -415,6 +415,75 @@ func (PushOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{5}
 }
 
+// Kind of an event of the change feed.
+type ChangeKind int32
+
+const (
+	// Never returned.
+	ChangeKind_CHANGE_KIND_UNSPECIFIED ChangeKind = 0
+	// A message was accepted. Receipts, read markers and ephemeral messages have no event.
+	ChangeKind_CHANGE_KIND_SEND ChangeKind = 1
+	// A message was edited. `message` has the new payload, and `message.event.edited`.
+	ChangeKind_CHANGE_KIND_EDIT ChangeKind = 2
+	// A message was deleted for everyone. See `message.event.deleted`.
+	ChangeKind_CHANGE_KIND_DELETION ChangeKind = 3
+	// A group was created, updated or deleted, or its members changed. See `message.event`.
+	ChangeKind_CHANGE_KIND_GROUP ChangeKind = 4
+	// A user was erased.
+	ChangeKind_CHANGE_KIND_ERASURE ChangeKind = 5
+	// Events were lost.
+	ChangeKind_CHANGE_KIND_GAP ChangeKind = 6
+)
+
+// Enum value maps for ChangeKind.
+var (
+	ChangeKind_name = map[int32]string{
+		0: "CHANGE_KIND_UNSPECIFIED",
+		1: "CHANGE_KIND_SEND",
+		2: "CHANGE_KIND_EDIT",
+		3: "CHANGE_KIND_DELETION",
+		4: "CHANGE_KIND_GROUP",
+		5: "CHANGE_KIND_ERASURE",
+		6: "CHANGE_KIND_GAP",
+	}
+	ChangeKind_value = map[string]int32{
+		"CHANGE_KIND_UNSPECIFIED": 0,
+		"CHANGE_KIND_SEND":        1,
+		"CHANGE_KIND_EDIT":        2,
+		"CHANGE_KIND_DELETION":    3,
+		"CHANGE_KIND_GROUP":       4,
+		"CHANGE_KIND_ERASURE":     5,
+		"CHANGE_KIND_GAP":         6,
+	}
+)
+
+func (x ChangeKind) Enum() *ChangeKind {
+	p := new(ChangeKind)
+	*p = x
+	return p
+}
+
+func (x ChangeKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ChangeKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_message_proto_enumTypes[6].Descriptor()
+}
+
+func (ChangeKind) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_message_proto_enumTypes[6]
+}
+
+func (x ChangeKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ChangeKind.Descriptor instead.
+func (ChangeKind) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{6}
+}
+
 // The values of `kvraft.v1.GroupRole`, repeated so that this file compiles without group.proto.
 type MessageEvent_Membership_GroupRole int32
 
@@ -456,11 +525,11 @@ func (x MessageEvent_Membership_GroupRole) String() string {
 }
 
 func (MessageEvent_Membership_GroupRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_message_proto_enumTypes[6].Descriptor()
+	return file_kvraft_v1_message_proto_enumTypes[7].Descriptor()
 }
 
 func (MessageEvent_Membership_GroupRole) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_message_proto_enumTypes[6]
+	return &file_kvraft_v1_message_proto_enumTypes[7]
 }
 
 func (x MessageEvent_Membership_GroupRole) Number() protoreflect.EnumNumber {
@@ -513,11 +582,11 @@ func (x UpdateUploadCommand_Step) String() string {
 }
 
 func (UpdateUploadCommand_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_message_proto_enumTypes[7].Descriptor()
+	return file_kvraft_v1_message_proto_enumTypes[8].Descriptor()
 }
 
 func (UpdateUploadCommand_Step) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_message_proto_enumTypes[7]
+	return &file_kvraft_v1_message_proto_enumTypes[8]
 }
 
 func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
@@ -6247,6 +6316,844 @@ func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68}
 }
 
+// A named selection of events of the change feed.
+type Subscription struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name, 1 to 64 bytes.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Kinds of events to record (default: all). Gaps are always reported.
+	Kinds []ChangeKind `protobuf:"varint,2,rep,packed,name=kinds,proto3,enum=kvraft.v1.ChangeKind" json:"kinds,omitempty"`
+	// Whether events include the `payload` and `media` of messages.
+	IncludePayloads bool `protobuf:"varint,3,opt,name=include_payloads,json=includePayloads,proto3" json:"include_payloads,omitempty"`
+	// Age at which unacknowledged events are dropped, 1 s to 30 days (default 7 days).
+	MaxAge *durationpb.Duration `protobuf:"bytes,4,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	// Size of the backlog in each cell above which events are dropped (default 1 GiB).
+	MaxBytes      uint64 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Subscription) Reset() {
+	*x = Subscription{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Subscription) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Subscription) ProtoMessage() {}
+
+func (x *Subscription) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
+func (*Subscription) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *Subscription) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Subscription) GetKinds() []ChangeKind {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+func (x *Subscription) GetIncludePayloads() bool {
+	if x != nil {
+		return x.IncludePayloads
+	}
+	return false
+}
+
+func (x *Subscription) GetMaxAge() *durationpb.Duration {
+	if x != nil {
+		return x.MaxAge
+	}
+	return nil
+}
+
+func (x *Subscription) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+// An event of the change feed.
+type ChangeEvent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Kind of the event.
+	Kind ChangeKind `protobuf:"varint,1,opt,name=kind,proto3,enum=kvraft.v1.ChangeKind" json:"kind,omitempty"`
+	// Revision of the change. That of a send is the message's position in the history. 0 for a gap.
+	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Time of the change, in replicated time. For a gap, that of the last lost event or of the restore.
+	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	// The details.
+	//
+	// Types that are valid to be assigned to Change:
+	//
+	//	*ChangeEvent_Message
+	//	*ChangeEvent_ErasedUserId
+	//	*ChangeEvent_LostEvents
+	Change isChangeEvent_Change `protobuf_oneof:"change"`
+	// With SEND: whether the message was sent with `keep_history`.
+	HasHistory bool `protobuf:"varint,7,opt,name=has_history,json=hasHistory,proto3" json:"has_history,omitempty"`
+	// With SEND or EDIT of a direct message: whether the recipient blocks the sender, so that only the
+	// sender has the change.
+	Blocked bool `protobuf:"varint,8,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// Whether the content is withheld, because the message has since been deleted or has expired, or
+	// because the event is `redacted`.
+	ContentRemoved bool `protobuf:"varint,9,opt,name=content_removed,json=contentRemoved,proto3" json:"content_removed,omitempty"`
+	// Whether the event named a user who has since been erased. That ID is removed.
+	Redacted      bool `protobuf:"varint,10,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeEvent) Reset() {
+	*x = ChangeEvent{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeEvent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeEvent) ProtoMessage() {}
+
+func (x *ChangeEvent) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeEvent.ProtoReflect.Descriptor instead.
+func (*ChangeEvent) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *ChangeEvent) GetKind() ChangeKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ChangeKind_CHANGE_KIND_UNSPECIFIED
+}
+
+func (x *ChangeEvent) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *ChangeEvent) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ChangeEvent) GetChange() isChangeEvent_Change {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
+func (x *ChangeEvent) GetMessage() *Message {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeEvent_Message); ok {
+			return x.Message
+		}
+	}
+	return nil
+}
+
+func (x *ChangeEvent) GetErasedUserId() string {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeEvent_ErasedUserId); ok {
+			return x.ErasedUserId
+		}
+	}
+	return ""
+}
+
+func (x *ChangeEvent) GetLostEvents() uint64 {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeEvent_LostEvents); ok {
+			return x.LostEvents
+		}
+	}
+	return 0
+}
+
+func (x *ChangeEvent) GetHasHistory() bool {
+	if x != nil {
+		return x.HasHistory
+	}
+	return false
+}
+
+func (x *ChangeEvent) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
+}
+
+func (x *ChangeEvent) GetContentRemoved() bool {
+	if x != nil {
+		return x.ContentRemoved
+	}
+	return false
+}
+
+func (x *ChangeEvent) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
+type isChangeEvent_Change interface {
+	isChangeEvent_Change()
+}
+
+type ChangeEvent_Message struct {
+	// With SEND, EDIT, DELETION and GROUP: the message or event, as devices receive it.
+	Message *Message `protobuf:"bytes,4,opt,name=message,proto3,oneof"`
+}
+
+type ChangeEvent_ErasedUserId struct {
+	// With ERASURE: ID of the user.
+	ErasedUserId string `protobuf:"bytes,5,opt,name=erased_user_id,json=erasedUserId,proto3,oneof"`
+}
+
+type ChangeEvent_LostEvents struct {
+	// With GAP: number of lost events, which may be of any conversation. 0 reports a restore, which
+	// may also have undone changes that were reported earlier.
+	LostEvents uint64 `protobuf:"varint,6,opt,name=lost_events,json=lostEvents,proto3,oneof"`
+}
+
+func (*ChangeEvent_Message) isChangeEvent_Change() {}
+
+func (*ChangeEvent_ErasedUserId) isChangeEvent_Change() {}
+
+func (*ChangeEvent_LostEvents) isChangeEvent_Change() {}
+
+// The oldest unacknowledged events of one partition, under one lease.
+type ChangeBatch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The partition, 0 to 1,023.
+	Partition uint32 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// Identifies the lease. It increases with every lease of the partition, so it is a fencing token.
+	LeaseRevision uint64 `protobuf:"varint,2,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
+	// The events, in order.
+	Events []*ChangeEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
+	// Number of leases of the partition since its last acknowledgement, starting at 1.
+	Attempt       uint32 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeBatch) Reset() {
+	*x = ChangeBatch{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeBatch) ProtoMessage() {}
+
+func (x *ChangeBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeBatch.ProtoReflect.Descriptor instead.
+func (*ChangeBatch) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *ChangeBatch) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *ChangeBatch) GetLeaseRevision() uint64 {
+	if x != nil {
+		return x.LeaseRevision
+	}
+	return 0
+}
+
+func (x *ChangeBatch) GetEvents() []*ChangeEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *ChangeBatch) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+// Request for UpdateSubscription.
+type UpdateSubscriptionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subscription. Unset options get their defaults.
+	Subscription *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateSubscriptionRequest) Reset() {
+	*x = UpdateSubscriptionRequest{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateSubscriptionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateSubscriptionRequest) ProtoMessage() {}
+
+func (x *UpdateSubscriptionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateSubscriptionRequest.ProtoReflect.Descriptor instead.
+func (*UpdateSubscriptionRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *UpdateSubscriptionRequest) GetSubscription() *Subscription {
+	if x != nil {
+		return x.Subscription
+	}
+	return nil
+}
+
+func (x *UpdateSubscriptionRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from UpdateSubscription.
+type UpdateSubscriptionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the change.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The subscription, with its defaults filled in.
+	Subscription  *Subscription `protobuf:"bytes,2,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateSubscriptionResponse) Reset() {
+	*x = UpdateSubscriptionResponse{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateSubscriptionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateSubscriptionResponse) ProtoMessage() {}
+
+func (x *UpdateSubscriptionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateSubscriptionResponse.ProtoReflect.Descriptor instead.
+func (*UpdateSubscriptionResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *UpdateSubscriptionResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *UpdateSubscriptionResponse) GetSubscription() *Subscription {
+	if x != nil {
+		return x.Subscription
+	}
+	return nil
+}
+
+// Request for DeleteSubscription.
+type DeleteSubscriptionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the subscription.
+	Subscription string `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSubscriptionRequest) Reset() {
+	*x = DeleteSubscriptionRequest{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSubscriptionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSubscriptionRequest) ProtoMessage() {}
+
+func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSubscriptionRequest.ProtoReflect.Descriptor instead.
+func (*DeleteSubscriptionRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *DeleteSubscriptionRequest) GetSubscription() string {
+	if x != nil {
+		return x.Subscription
+	}
+	return ""
+}
+
+func (x *DeleteSubscriptionRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from DeleteSubscription.
+type DeleteSubscriptionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the change.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Whether the subscription existed.
+	Deleted       bool `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSubscriptionResponse) Reset() {
+	*x = DeleteSubscriptionResponse{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSubscriptionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSubscriptionResponse) ProtoMessage() {}
+
+func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSubscriptionResponse.ProtoReflect.Descriptor instead.
+func (*DeleteSubscriptionResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{75}
+}
+
+func (x *DeleteSubscriptionResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *DeleteSubscriptionResponse) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
+}
+
+// Request for AcknowledgeChanges.
+type AcknowledgeChangesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the subscription.
+	Subscription string `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	// At most 1,000 results.
+	Results []*ChangeResult `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcknowledgeChangesRequest) Reset() {
+	*x = AcknowledgeChangesRequest{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcknowledgeChangesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcknowledgeChangesRequest) ProtoMessage() {}
+
+func (x *AcknowledgeChangesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcknowledgeChangesRequest.ProtoReflect.Descriptor instead.
+func (*AcknowledgeChangesRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *AcknowledgeChangesRequest) GetSubscription() string {
+	if x != nil {
+		return x.Subscription
+	}
+	return ""
+}
+
+func (x *AcknowledgeChangesRequest) GetResults() []*ChangeResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *AcknowledgeChangesRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// The outcome of a leased batch.
+type ChangeResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Partition of the batch.
+	Partition uint32 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// `lease_revision` of the batch.
+	LeaseRevision uint64 `protobuf:"varint,2,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
+	// If set, the batch has failed, and returns to the feed after this delay of at most 1 hour.
+	RetryDelay    *durationpb.Duration `protobuf:"bytes,3,opt,name=retry_delay,json=retryDelay,proto3" json:"retry_delay,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeResult) Reset() {
+	*x = ChangeResult{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeResult) ProtoMessage() {}
+
+func (x *ChangeResult) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeResult.ProtoReflect.Descriptor instead.
+func (*ChangeResult) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *ChangeResult) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *ChangeResult) GetLeaseRevision() uint64 {
+	if x != nil {
+		return x.LeaseRevision
+	}
+	return 0
+}
+
+func (x *ChangeResult) GetRetryDelay() *durationpb.Duration {
+	if x != nil {
+		return x.RetryDelay
+	}
+	return nil
+}
+
+// Response from AcknowledgeChanges.
+type AcknowledgeChangesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the change.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Number of results that were applied.
+	Acknowledged  uint32 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcknowledgeChangesResponse) Reset() {
+	*x = AcknowledgeChangesResponse{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcknowledgeChangesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcknowledgeChangesResponse) ProtoMessage() {}
+
+func (x *AcknowledgeChangesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcknowledgeChangesResponse.ProtoReflect.Descriptor instead.
+func (*AcknowledgeChangesResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *AcknowledgeChangesResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *AcknowledgeChangesResponse) GetAcknowledged() uint32 {
+	if x != nil {
+		return x.Acknowledged
+	}
+	return 0
+}
+
+// Internal: leases events in one cell. It has no request ID, so that no stored result holds a payload.
+type LeaseChangesCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the subscription.
+	Subscription string `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	// Maximum events to lease.
+	MaxEvents uint32 `protobuf:"varint,2,opt,name=max_events,json=maxEvents,proto3" json:"max_events,omitempty"`
+	// Duration of the lease in milliseconds.
+	LeaseMs       uint32 `protobuf:"varint,3,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseChangesCommand) Reset() {
+	*x = LeaseChangesCommand{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseChangesCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseChangesCommand) ProtoMessage() {}
+
+func (x *LeaseChangesCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseChangesCommand.ProtoReflect.Descriptor instead.
+func (*LeaseChangesCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *LeaseChangesCommand) GetSubscription() string {
+	if x != nil {
+		return x.Subscription
+	}
+	return ""
+}
+
+func (x *LeaseChangesCommand) GetMaxEvents() uint32 {
+	if x != nil {
+		return x.MaxEvents
+	}
+	return 0
+}
+
+func (x *LeaseChangesCommand) GetLeaseMs() uint32 {
+	if x != nil {
+		return x.LeaseMs
+	}
+	return 0
+}
+
+// Internal: result of LeaseChangesCommand.
+type LeaseChangesResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The leased batches.
+	Batches       []*ChangeBatch `protobuf:"bytes,1,rep,name=batches,proto3" json:"batches,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseChangesResult) Reset() {
+	*x = LeaseChangesResult{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseChangesResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseChangesResult) ProtoMessage() {}
+
+func (x *LeaseChangesResult) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseChangesResult.ProtoReflect.Descriptor instead.
+func (*LeaseChangesResult) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *LeaseChangesResult) GetBatches() []*ChangeBatch {
+	if x != nil {
+		return x.Batches
+	}
+	return nil
+}
+
 // Tells a device to read history again.
 type MessageEvent_Synchronize struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6266,7 +7173,7 @@ type MessageEvent_Synchronize struct {
 
 func (x *MessageEvent_Synchronize) Reset() {
 	*x = MessageEvent_Synchronize{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6278,7 +7185,7 @@ func (x *MessageEvent_Synchronize) String() string {
 func (*MessageEvent_Synchronize) ProtoMessage() {}
 
 func (x *MessageEvent_Synchronize) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6357,7 +7264,7 @@ type MessageEvent_GroupUpdate struct {
 
 func (x *MessageEvent_GroupUpdate) Reset() {
 	*x = MessageEvent_GroupUpdate{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6369,7 +7276,7 @@ func (x *MessageEvent_GroupUpdate) String() string {
 func (*MessageEvent_GroupUpdate) ProtoMessage() {}
 
 func (x *MessageEvent_GroupUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6410,7 +7317,7 @@ type MessageEvent_Cleared struct {
 
 func (x *MessageEvent_Cleared) Reset() {
 	*x = MessageEvent_Cleared{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6422,7 +7329,7 @@ func (x *MessageEvent_Cleared) String() string {
 func (*MessageEvent_Cleared) ProtoMessage() {}
 
 func (x *MessageEvent_Cleared) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6460,7 +7367,7 @@ type MessageEvent_Target struct {
 
 func (x *MessageEvent_Target) Reset() {
 	*x = MessageEvent_Target{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6472,7 +7379,7 @@ func (x *MessageEvent_Target) String() string {
 func (*MessageEvent_Target) ProtoMessage() {}
 
 func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +7427,7 @@ type MessageEvent_Read struct {
 
 func (x *MessageEvent_Read) Reset() {
 	*x = MessageEvent_Read{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6532,7 +7439,7 @@ func (x *MessageEvent_Read) String() string {
 func (*MessageEvent_Read) ProtoMessage() {}
 
 func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6572,7 +7479,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6584,7 +7491,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6644,7 +7551,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6656,7 +7563,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6738,7 +7645,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6750,7 +7657,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6825,7 +7732,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6837,7 +7744,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6892,7 +7799,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6904,7 +7811,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6946,7 +7853,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6958,7 +7865,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7015,7 +7922,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7027,7 +7934,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7067,7 +7974,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7079,7 +7986,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7111,7 +8018,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7123,7 +8030,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7180,7 +8087,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[84]
+	mi := &file_kvraft_v1_message_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7192,7 +8099,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[84]
+	mi := &file_kvraft_v1_message_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7263,7 +8170,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[85]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7275,7 +8182,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[85]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7858,7 +8765,67 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x16BindMediaStoreResponse\".\n" +
 	"\x12ForgetMediaCommand\x12\x18\n" +
 	"\aentries\x18\x01 \x03(\fR\aentries\"\x15\n" +
-	"\x13ForgetMediaResponse*\xf0\x01\n" +
+	"\x13ForgetMediaResponse\"\xcb\x01\n" +
+	"\fSubscription\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
+	"\x05kinds\x18\x02 \x03(\x0e2\x15.kvraft.v1.ChangeKindR\x05kinds\x12)\n" +
+	"\x10include_payloads\x18\x03 \x01(\bR\x0fincludePayloads\x122\n" +
+	"\amax_age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1b\n" +
+	"\tmax_bytes\x18\x05 \x01(\x04R\bmaxBytes\"\x89\x03\n" +
+	"\vChangeEvent\x12)\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x15.kvraft.v1.ChangeKindR\x04kind\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12.\n" +
+	"\amessage\x18\x04 \x01(\v2\x12.kvraft.v1.MessageH\x00R\amessage\x12&\n" +
+	"\x0eerased_user_id\x18\x05 \x01(\tH\x00R\ferasedUserId\x12!\n" +
+	"\vlost_events\x18\x06 \x01(\x04H\x00R\n" +
+	"lostEvents\x12\x1f\n" +
+	"\vhas_history\x18\a \x01(\bR\n" +
+	"hasHistory\x12\x18\n" +
+	"\ablocked\x18\b \x01(\bR\ablocked\x12'\n" +
+	"\x0fcontent_removed\x18\t \x01(\bR\x0econtentRemoved\x12\x1a\n" +
+	"\bredacted\x18\n" +
+	" \x01(\bR\bredactedB\b\n" +
+	"\x06change\"\x9c\x01\n" +
+	"\vChangeBatch\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12%\n" +
+	"\x0elease_revision\x18\x02 \x01(\x04R\rleaseRevision\x12.\n" +
+	"\x06events\x18\x03 \x03(\v2\x16.kvraft.v1.ChangeEventR\x06events\x12\x18\n" +
+	"\aattempt\x18\x04 \x01(\rR\aattempt\"\x8d\x01\n" +
+	"\x19UpdateSubscriptionRequest\x12;\n" +
+	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\x123\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x8c\x01\n" +
+	"\x1aUpdateSubscriptionResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
+	"\fsubscription\x18\x02 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"t\n" +
+	"\x19DeleteSubscriptionRequest\x12\"\n" +
+	"\fsubscription\x18\x01 \x01(\tR\fsubscription\x123\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"i\n" +
+	"\x1aDeleteSubscriptionResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xa7\x01\n" +
+	"\x19AcknowledgeChangesRequest\x12\"\n" +
+	"\fsubscription\x18\x01 \x01(\tR\fsubscription\x121\n" +
+	"\aresults\x18\x02 \x03(\v2\x17.kvraft.v1.ChangeResultR\aresults\x123\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x8f\x01\n" +
+	"\fChangeResult\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12%\n" +
+	"\x0elease_revision\x18\x02 \x01(\x04R\rleaseRevision\x12:\n" +
+	"\vretry_delay\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"retryDelay\"s\n" +
+	"\x1aAcknowledgeChangesResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
+	"\facknowledged\x18\x02 \x01(\rR\facknowledged\"y\n" +
+	"\x13LeaseChangesCommand\x12(\n" +
+	"\fsubscription\x18\x01 \x01(\tB\x04\xb0\xbb\x18@R\fsubscription\x12\x1d\n" +
+	"\n" +
+	"max_events\x18\x02 \x01(\rR\tmaxEvents\x12\x19\n" +
+	"\blease_ms\x18\x03 \x01(\rR\aleaseMs\"F\n" +
+	"\x12LeaseChangesResult\x120\n" +
+	"\abatches\x18\x01 \x03(\v2\x16.kvraft.v1.ChangeBatchR\abatches*\xf0\x01\n" +
 	"\vContentType\x12\x1c\n" +
 	"\x18CONTENT_TYPE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11CONTENT_TYPE_TEXT\x10\x01\x12\x16\n" +
@@ -7897,7 +8864,16 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x18PUSH_OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11PUSH_OUTCOME_SENT\x10\x01\x12\x16\n" +
 	"\x12PUSH_OUTCOME_RETRY\x10\x02\x12\x1e\n" +
-	"\x1aPUSH_OUTCOME_TOKEN_INVALID\x10\x032\xbe\v\n" +
+	"\x1aPUSH_OUTCOME_TOKEN_INVALID\x10\x03*\xb4\x01\n" +
+	"\n" +
+	"ChangeKind\x12\x1b\n" +
+	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10CHANGE_KIND_SEND\x10\x01\x12\x14\n" +
+	"\x10CHANGE_KIND_EDIT\x10\x02\x12\x18\n" +
+	"\x14CHANGE_KIND_DELETION\x10\x03\x12\x15\n" +
+	"\x11CHANGE_KIND_GROUP\x10\x04\x12\x17\n" +
+	"\x13CHANGE_KIND_ERASURE\x10\x05\x12\x13\n" +
+	"\x0fCHANGE_KIND_GAP\x10\x062\xbe\v\n" +
 	"\x0eMessageService\x12\x8f\x01\n" +
 	"\vSendMessage\x12\x1d.kvraft.v1.SendMessageRequest\x1a\x1e.kvraft.v1.SendMessageResponse\"A\xaa\xbb\x18:\n" +
 	"\x0fmessage.user_id\n" +
@@ -7942,8 +8918,8 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_message_proto_rawDescData
 }
 
-var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 98)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                           // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                      // 1: kvraft.v1.MembershipChange
@@ -7951,257 +8927,287 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(SendOutcome)(0),                           // 3: kvraft.v1.SendOutcome
 	(PushTokenKind)(0),                         // 4: kvraft.v1.PushTokenKind
 	(PushOutcome)(0),                           // 5: kvraft.v1.PushOutcome
-	(MessageEvent_Membership_GroupRole)(0),     // 6: kvraft.v1.MessageEvent.Membership.GroupRole
-	(UpdateUploadCommand_Step)(0),              // 7: kvraft.v1.UpdateUploadCommand.Step
-	(*MediaRef)(nil),                           // 8: kvraft.v1.MediaRef
-	(*Message)(nil),                            // 9: kvraft.v1.Message
-	(*MessageEvent)(nil),                       // 10: kvraft.v1.MessageEvent
-	(*ConversationSettings)(nil),               // 11: kvraft.v1.ConversationSettings
-	(*UpdateConversationSettingsRequest)(nil),  // 12: kvraft.v1.UpdateConversationSettingsRequest
-	(*UpdateConversationSettingsResponse)(nil), // 13: kvraft.v1.UpdateConversationSettingsResponse
-	(*DevicePayload)(nil),                      // 14: kvraft.v1.DevicePayload
-	(*Receipt)(nil),                            // 15: kvraft.v1.Receipt
-	(*DeviceResult)(nil),                       // 16: kvraft.v1.DeviceResult
-	(*SendMessageRequest)(nil),                 // 17: kvraft.v1.SendMessageRequest
-	(*SendMessageResponse)(nil),                // 18: kvraft.v1.SendMessageResponse
-	(*BatchSendMessagesRequest)(nil),           // 19: kvraft.v1.BatchSendMessagesRequest
-	(*BatchSendMessagesResponse)(nil),          // 20: kvraft.v1.BatchSendMessagesResponse
-	(*SendError)(nil),                          // 21: kvraft.v1.SendError
-	(*EditMessageRequest)(nil),                 // 22: kvraft.v1.EditMessageRequest
-	(*EditMessageResponse)(nil),                // 23: kvraft.v1.EditMessageResponse
-	(*DeleteMessageRequest)(nil),               // 24: kvraft.v1.DeleteMessageRequest
-	(*DeleteMessageResponse)(nil),              // 25: kvraft.v1.DeleteMessageResponse
-	(*ReceiveMessagesRequest)(nil),             // 26: kvraft.v1.ReceiveMessagesRequest
-	(*ReceiveCommand)(nil),                     // 27: kvraft.v1.ReceiveCommand
-	(*Nack)(nil),                               // 28: kvraft.v1.Nack
-	(*ReceiveMessagesResponse)(nil),            // 29: kvraft.v1.ReceiveMessagesResponse
-	(*ReceiveEvent)(nil),                       // 30: kvraft.v1.ReceiveEvent
-	(*Delivery)(nil),                           // 31: kvraft.v1.Delivery
-	(*Unread)(nil),                             // 32: kvraft.v1.Unread
-	(*PullMessagesRequest)(nil),                // 33: kvraft.v1.PullMessagesRequest
-	(*PullMessagesResponse)(nil),               // 34: kvraft.v1.PullMessagesResponse
-	(*AcknowledgeMessagesRequest)(nil),         // 35: kvraft.v1.AcknowledgeMessagesRequest
-	(*AcknowledgeMessagesResponse)(nil),        // 36: kvraft.v1.AcknowledgeMessagesResponse
-	(*Queue)(nil),                              // 37: kvraft.v1.Queue
-	(*GetQueueRequest)(nil),                    // 38: kvraft.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),                   // 39: kvraft.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),                  // 40: kvraft.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),                 // 41: kvraft.v1.ListQueuesResponse
-	(*PurgeQueueRequest)(nil),                  // 42: kvraft.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),                 // 43: kvraft.v1.PurgeQueueResponse
-	(*DeadLetter)(nil),                         // 44: kvraft.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),             // 45: kvraft.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),            // 46: kvraft.v1.ListDeadLettersResponse
-	(*RedriveDeadLettersRequest)(nil),          // 47: kvraft.v1.RedriveDeadLettersRequest
-	(*RedriveDeadLettersResponse)(nil),         // 48: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersRequest)(nil),           // 49: kvraft.v1.DeleteDeadLettersRequest
-	(*DeleteDeadLettersResponse)(nil),          // 50: kvraft.v1.DeleteDeadLettersResponse
-	(*MarkReadRequest)(nil),                    // 51: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),                   // 52: kvraft.v1.MarkReadResponse
-	(*ClearConversationRequest)(nil),           // 53: kvraft.v1.ClearConversationRequest
-	(*ClearConversationResponse)(nil),          // 54: kvraft.v1.ClearConversationResponse
-	(*PushToken)(nil),                          // 55: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),                // 56: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),               // 57: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),             // 58: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),            // 59: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                          // 60: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),            // 61: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),           // 62: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                         // 63: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),      // 64: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),     // 65: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                              // 66: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),                 // 67: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),                // 68: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),                // 69: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),               // 70: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),                // 71: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),               // 72: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),              // 73: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),             // 74: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),                 // 75: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),                // 76: kvraft.v1.ForgetMediaResponse
-	(*MessageEvent_Synchronize)(nil),           // 77: kvraft.v1.MessageEvent.Synchronize
-	(*MessageEvent_GroupUpdate)(nil),           // 78: kvraft.v1.MessageEvent.GroupUpdate
-	(*MessageEvent_Cleared)(nil),               // 79: kvraft.v1.MessageEvent.Cleared
-	(*MessageEvent_Target)(nil),                // 80: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                  // 81: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Membership)(nil),            // 82: kvraft.v1.MessageEvent.Membership
-	(*BatchSendMessagesResponse_Result)(nil),   // 83: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                        // 84: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),              // 85: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),         // 86: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),              // 87: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),              // 88: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),          // 89: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),            // 90: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),        // 91: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),                // 92: kvraft.v1.ReceiveEvent.Closed
-	(*PushEntry_Alert)(nil),                    // 93: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),              // 94: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),                // 95: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),              // 96: google.protobuf.FieldMask
-	(*RequestId)(nil),                          // 97: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                     // 98: kvraft.v1.ResponseHeader
-	(Consistency)(0),                           // 99: kvraft.v1.Consistency
+	(ChangeKind)(0),                            // 6: kvraft.v1.ChangeKind
+	(MessageEvent_Membership_GroupRole)(0),     // 7: kvraft.v1.MessageEvent.Membership.GroupRole
+	(UpdateUploadCommand_Step)(0),              // 8: kvraft.v1.UpdateUploadCommand.Step
+	(*MediaRef)(nil),                           // 9: kvraft.v1.MediaRef
+	(*Message)(nil),                            // 10: kvraft.v1.Message
+	(*MessageEvent)(nil),                       // 11: kvraft.v1.MessageEvent
+	(*ConversationSettings)(nil),               // 12: kvraft.v1.ConversationSettings
+	(*UpdateConversationSettingsRequest)(nil),  // 13: kvraft.v1.UpdateConversationSettingsRequest
+	(*UpdateConversationSettingsResponse)(nil), // 14: kvraft.v1.UpdateConversationSettingsResponse
+	(*DevicePayload)(nil),                      // 15: kvraft.v1.DevicePayload
+	(*Receipt)(nil),                            // 16: kvraft.v1.Receipt
+	(*DeviceResult)(nil),                       // 17: kvraft.v1.DeviceResult
+	(*SendMessageRequest)(nil),                 // 18: kvraft.v1.SendMessageRequest
+	(*SendMessageResponse)(nil),                // 19: kvraft.v1.SendMessageResponse
+	(*BatchSendMessagesRequest)(nil),           // 20: kvraft.v1.BatchSendMessagesRequest
+	(*BatchSendMessagesResponse)(nil),          // 21: kvraft.v1.BatchSendMessagesResponse
+	(*SendError)(nil),                          // 22: kvraft.v1.SendError
+	(*EditMessageRequest)(nil),                 // 23: kvraft.v1.EditMessageRequest
+	(*EditMessageResponse)(nil),                // 24: kvraft.v1.EditMessageResponse
+	(*DeleteMessageRequest)(nil),               // 25: kvraft.v1.DeleteMessageRequest
+	(*DeleteMessageResponse)(nil),              // 26: kvraft.v1.DeleteMessageResponse
+	(*ReceiveMessagesRequest)(nil),             // 27: kvraft.v1.ReceiveMessagesRequest
+	(*ReceiveCommand)(nil),                     // 28: kvraft.v1.ReceiveCommand
+	(*Nack)(nil),                               // 29: kvraft.v1.Nack
+	(*ReceiveMessagesResponse)(nil),            // 30: kvraft.v1.ReceiveMessagesResponse
+	(*ReceiveEvent)(nil),                       // 31: kvraft.v1.ReceiveEvent
+	(*Delivery)(nil),                           // 32: kvraft.v1.Delivery
+	(*Unread)(nil),                             // 33: kvraft.v1.Unread
+	(*PullMessagesRequest)(nil),                // 34: kvraft.v1.PullMessagesRequest
+	(*PullMessagesResponse)(nil),               // 35: kvraft.v1.PullMessagesResponse
+	(*AcknowledgeMessagesRequest)(nil),         // 36: kvraft.v1.AcknowledgeMessagesRequest
+	(*AcknowledgeMessagesResponse)(nil),        // 37: kvraft.v1.AcknowledgeMessagesResponse
+	(*Queue)(nil),                              // 38: kvraft.v1.Queue
+	(*GetQueueRequest)(nil),                    // 39: kvraft.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),                   // 40: kvraft.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),                  // 41: kvraft.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),                 // 42: kvraft.v1.ListQueuesResponse
+	(*PurgeQueueRequest)(nil),                  // 43: kvraft.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),                 // 44: kvraft.v1.PurgeQueueResponse
+	(*DeadLetter)(nil),                         // 45: kvraft.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),             // 46: kvraft.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),            // 47: kvraft.v1.ListDeadLettersResponse
+	(*RedriveDeadLettersRequest)(nil),          // 48: kvraft.v1.RedriveDeadLettersRequest
+	(*RedriveDeadLettersResponse)(nil),         // 49: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersRequest)(nil),           // 50: kvraft.v1.DeleteDeadLettersRequest
+	(*DeleteDeadLettersResponse)(nil),          // 51: kvraft.v1.DeleteDeadLettersResponse
+	(*MarkReadRequest)(nil),                    // 52: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),                   // 53: kvraft.v1.MarkReadResponse
+	(*ClearConversationRequest)(nil),           // 54: kvraft.v1.ClearConversationRequest
+	(*ClearConversationResponse)(nil),          // 55: kvraft.v1.ClearConversationResponse
+	(*PushToken)(nil),                          // 56: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),                // 57: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),               // 58: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),             // 59: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),            // 60: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                          // 61: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),            // 62: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),           // 63: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                         // 64: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),      // 65: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),     // 66: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                              // 67: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),                 // 68: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),                // 69: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),                // 70: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),               // 71: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),                // 72: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),               // 73: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),              // 74: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),             // 75: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),                 // 76: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),                // 77: kvraft.v1.ForgetMediaResponse
+	(*Subscription)(nil),                       // 78: kvraft.v1.Subscription
+	(*ChangeEvent)(nil),                        // 79: kvraft.v1.ChangeEvent
+	(*ChangeBatch)(nil),                        // 80: kvraft.v1.ChangeBatch
+	(*UpdateSubscriptionRequest)(nil),          // 81: kvraft.v1.UpdateSubscriptionRequest
+	(*UpdateSubscriptionResponse)(nil),         // 82: kvraft.v1.UpdateSubscriptionResponse
+	(*DeleteSubscriptionRequest)(nil),          // 83: kvraft.v1.DeleteSubscriptionRequest
+	(*DeleteSubscriptionResponse)(nil),         // 84: kvraft.v1.DeleteSubscriptionResponse
+	(*AcknowledgeChangesRequest)(nil),          // 85: kvraft.v1.AcknowledgeChangesRequest
+	(*ChangeResult)(nil),                       // 86: kvraft.v1.ChangeResult
+	(*AcknowledgeChangesResponse)(nil),         // 87: kvraft.v1.AcknowledgeChangesResponse
+	(*LeaseChangesCommand)(nil),                // 88: kvraft.v1.LeaseChangesCommand
+	(*LeaseChangesResult)(nil),                 // 89: kvraft.v1.LeaseChangesResult
+	(*MessageEvent_Synchronize)(nil),           // 90: kvraft.v1.MessageEvent.Synchronize
+	(*MessageEvent_GroupUpdate)(nil),           // 91: kvraft.v1.MessageEvent.GroupUpdate
+	(*MessageEvent_Cleared)(nil),               // 92: kvraft.v1.MessageEvent.Cleared
+	(*MessageEvent_Target)(nil),                // 93: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                  // 94: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Membership)(nil),            // 95: kvraft.v1.MessageEvent.Membership
+	(*BatchSendMessagesResponse_Result)(nil),   // 96: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                        // 97: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),              // 98: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),         // 99: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),              // 100: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),              // 101: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),          // 102: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),            // 103: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),        // 104: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),                // 105: kvraft.v1.ReceiveEvent.Closed
+	(*PushEntry_Alert)(nil),                    // 106: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),              // 107: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),                // 108: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),              // 109: google.protobuf.FieldMask
+	(*RequestId)(nil),                          // 110: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                     // 111: kvraft.v1.ResponseHeader
+	(Consistency)(0),                           // 112: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
-	8,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	94,  // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
-	10,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	94,  // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	94,  // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
-	15,  // 6: kvraft.v1.Message.receipt:type_name -> kvraft.v1.Receipt
-	80,  // 7: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	80,  // 8: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	81,  // 9: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	82,  // 10: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	77,  // 11: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
-	78,  // 12: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
-	11,  // 13: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
-	79,  // 14: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
-	94,  // 15: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
-	95,  // 16: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
-	11,  // 17: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
-	96,  // 18: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
-	97,  // 19: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 20: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	11,  // 21: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
-	94,  // 22: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
-	9,   // 23: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	94,  // 24: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	95,  // 25: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	94,  // 26: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	9,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
+	107, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	11,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
+	107, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	107, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	16,  // 6: kvraft.v1.Message.receipt:type_name -> kvraft.v1.Receipt
+	93,  // 7: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	93,  // 8: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	94,  // 9: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	95,  // 10: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	90,  // 11: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	91,  // 12: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	12,  // 13: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
+	92,  // 14: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	107, // 15: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	108, // 16: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	12,  // 17: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
+	109, // 18: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	110, // 19: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 20: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12,  // 21: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
+	107, // 22: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	10,  // 23: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
+	107, // 24: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	108, // 25: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	107, // 26: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
 	2,   // 27: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	97,  // 28: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	14,  // 29: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	98,  // 30: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	94,  // 31: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	110, // 28: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	15,  // 29: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	111, // 30: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	107, // 31: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
 	3,   // 32: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
-	16,  // 33: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
-	17,  // 34: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	97,  // 35: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 36: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	83,  // 37: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	84,  // 38: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
-	14,  // 39: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	97,  // 40: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 41: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	94,  // 42: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	97,  // 43: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 44: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27,  // 45: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	85,  // 46: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	86,  // 47: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	87,  // 48: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	95,  // 49: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
-	30,  // 50: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	88,  // 51: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
-	31,  // 52: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	89,  // 53: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	90,  // 54: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	92,  // 55: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	91,  // 56: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
-	9,   // 57: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	94,  // 58: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	94,  // 59: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	32,  // 60: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	95,  // 61: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	98,  // 62: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	31,  // 63: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	28,  // 64: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	97,  // 65: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 66: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	99,  // 67: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	98,  // 68: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	37,  // 69: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	99,  // 70: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	98,  // 71: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	37,  // 72: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	97,  // 73: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 74: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,   // 75: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	94,  // 76: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	99,  // 77: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	98,  // 78: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	44,  // 79: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	97,  // 80: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 81: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	97,  // 82: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 83: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	97,  // 84: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 85: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	97,  // 86: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 87: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	55,  // 88: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	97,  // 89: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	17,  // 33: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
+	18,  // 34: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
+	110, // 35: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 36: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	96,  // 37: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	97,  // 38: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	15,  // 39: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	110, // 40: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 41: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	107, // 42: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	110, // 43: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 44: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28,  // 45: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
+	98,  // 46: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	99,  // 47: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	100, // 48: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	108, // 49: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	31,  // 50: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
+	101, // 51: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	32,  // 52: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
+	102, // 53: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	103, // 54: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	105, // 55: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	104, // 56: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	10,  // 57: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
+	107, // 58: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	107, // 59: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	33,  // 60: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
+	108, // 61: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	111, // 62: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	32,  // 63: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	29,  // 64: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	110, // 65: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 66: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	112, // 67: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	111, // 68: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	38,  // 69: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	112, // 70: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	111, // 71: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	38,  // 72: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	110, // 73: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 74: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	10,  // 75: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	107, // 76: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	112, // 77: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	111, // 78: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	45,  // 79: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	110, // 80: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 81: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	110, // 82: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 83: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	110, // 84: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 85: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	110, // 86: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 87: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	56,  // 88: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	110, // 89: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
 	4,   // 90: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	98,  // 91: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	97,  // 92: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 91: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	110, // 92: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
 	4,   // 93: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	98,  // 94: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	55,  // 95: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	94,  // 96: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	93,  // 97: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	55,  // 98: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
-	95,  // 99: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	95,  // 100: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	97,  // 101: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 102: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	60,  // 103: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	111, // 94: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	56,  // 95: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	107, // 96: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	106, // 97: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	56,  // 98: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
+	108, // 99: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	108, // 100: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	110, // 101: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 102: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	61,  // 103: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
 	5,   // 104: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	95,  // 105: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	108, // 105: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
 	4,   // 106: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
-	63,  // 107: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	97,  // 108: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 109: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	8,   // 110: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	94,  // 111: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	94,  // 112: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	97,  // 113: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	98,  // 114: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	66,  // 115: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	7,   // 116: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	66,  // 117: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	1,   // 118: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	6,   // 119: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	18,  // 120: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	21,  // 121: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	28,  // 122: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 123: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	17,  // 124: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	19,  // 125: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	22,  // 126: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	24,  // 127: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	26,  // 128: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	33,  // 129: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	35,  // 130: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	38,  // 131: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	40,  // 132: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	42,  // 133: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	45,  // 134: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	47,  // 135: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	49,  // 136: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	18,  // 137: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	20,  // 138: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	23,  // 139: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	25,  // 140: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	29,  // 141: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	34,  // 142: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	36,  // 143: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	39,  // 144: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	41,  // 145: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	43,  // 146: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	46,  // 147: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	48,  // 148: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	50,  // 149: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	137, // [137:150] is the sub-list for method output_type
-	124, // [124:137] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	64,  // 107: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	110, // 108: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 109: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,   // 110: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	107, // 111: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	107, // 112: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	110, // 113: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 114: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	67,  // 115: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	8,   // 116: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	67,  // 117: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	6,   // 118: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
+	108, // 119: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
+	6,   // 120: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
+	107, // 121: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
+	10,  // 122: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
+	79,  // 123: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
+	78,  // 124: kvraft.v1.UpdateSubscriptionRequest.subscription:type_name -> kvraft.v1.Subscription
+	110, // 125: kvraft.v1.UpdateSubscriptionRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 126: kvraft.v1.UpdateSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	78,  // 127: kvraft.v1.UpdateSubscriptionResponse.subscription:type_name -> kvraft.v1.Subscription
+	110, // 128: kvraft.v1.DeleteSubscriptionRequest.request_id:type_name -> kvraft.v1.RequestId
+	111, // 129: kvraft.v1.DeleteSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	86,  // 130: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
+	110, // 131: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
+	108, // 132: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
+	111, // 133: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	80,  // 134: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
+	1,   // 135: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	7,   // 136: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	19,  // 137: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	22,  // 138: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	29,  // 139: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	0,   // 140: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	18,  // 141: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	20,  // 142: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	23,  // 143: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	25,  // 144: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	27,  // 145: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	34,  // 146: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	36,  // 147: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	39,  // 148: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	41,  // 149: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	43,  // 150: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	46,  // 151: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	48,  // 152: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	50,  // 153: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	19,  // 154: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	21,  // 155: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	24,  // 156: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	26,  // 157: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	30,  // 158: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	35,  // 159: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	37,  // 160: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	40,  // 161: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	42,  // 162: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	44,  // 163: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	47,  // 164: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	49,  // 165: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	51,  // 166: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	154, // [154:167] is the sub-list for method output_type
+	141, // [141:154] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -8262,11 +9268,16 @@ func file_kvraft_v1_message_proto_init() {
 		(*ClearConversationRequest_PeerId)(nil),
 		(*ClearConversationRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[69].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[70].OneofWrappers = []any{
+		(*ChangeEvent_Message)(nil),
+		(*ChangeEvent_ErasedUserId)(nil),
+		(*ChangeEvent_LostEvents)(nil),
+	}
+	file_kvraft_v1_message_proto_msgTypes[81].OneofWrappers = []any{
 		(*MessageEvent_Synchronize_PeerId)(nil),
 		(*MessageEvent_Synchronize_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[75].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[87].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -8275,8 +9286,8 @@ func file_kvraft_v1_message_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   86,
+			NumEnums:      9,
+			NumMessages:   98,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

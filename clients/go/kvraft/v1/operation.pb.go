@@ -47,6 +47,9 @@ const (
 	Resource_RESOURCE_ALL_DATA Resource = 5
 	// The feed of offline devices to notify, including their push tokens.
 	Resource_RESOURCE_PUSH_FEED Resource = 6
+	// The change feed, which exposes the messages of all users. Read access lists subscriptions, write
+	// access consumes their events, and admin access changes them.
+	Resource_RESOURCE_CHANGE_FEED Resource = 7
 )
 
 // Enum value maps for Resource.
@@ -59,6 +62,7 @@ var (
 		4: "RESOURCE_AUTH",
 		5: "RESOURCE_ALL_DATA",
 		6: "RESOURCE_PUSH_FEED",
+		7: "RESOURCE_CHANGE_FEED",
 	}
 	Resource_value = map[string]int32{
 		"RESOURCE_UNSPECIFIED": 0,
@@ -68,6 +72,7 @@ var (
 		"RESOURCE_AUTH":        4,
 		"RESOURCE_ALL_DATA":    5,
 		"RESOURCE_PUSH_FEED":   6,
+		"RESOURCE_CHANGE_FEED": 7,
 	}
 )
 
@@ -401,7 +406,7 @@ const file_kvraft_v1_operation_proto_rawDesc = "" +
 	"\x06access\x18\x03 \x01(\x0e2\x11.kvraft.v1.AccessR\x06access\x12&\n" +
 	"\x05space\x18\x04 \x01(\x0e2\x10.kvraft.v1.SpaceR\x05space\x12\x14\n" +
 	"\x05since\x18\x05 \x01(\rR\x05since\x12\x14\n" +
-	"\x05actor\x18\x06 \x03(\tR\x05actor*\xa4\x01\n" +
+	"\x05actor\x18\x06 \x03(\tR\x05actor*\xbe\x01\n" +
 	"\bResource\x12\x18\n" +
 	"\x14RESOURCE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10RESOURCE_CLUSTER\x10\x01\x12\x11\n" +
@@ -409,7 +414,8 @@ const file_kvraft_v1_operation_proto_rawDesc = "" +
 	"\x0fRESOURCE_STREAM\x10\x03\x12\x11\n" +
 	"\rRESOURCE_AUTH\x10\x04\x12\x15\n" +
 	"\x11RESOURCE_ALL_DATA\x10\x05\x12\x16\n" +
-	"\x12RESOURCE_PUSH_FEED\x10\x06*f\n" +
+	"\x12RESOURCE_PUSH_FEED\x10\x06\x12\x18\n" +
+	"\x14RESOURCE_CHANGE_FEED\x10\a*f\n" +
 	"\x06Access\x12\x16\n" +
 	"\x12ACCESS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vACCESS_READ\x10\x01\x12\x10\n" +

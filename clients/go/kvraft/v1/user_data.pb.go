@@ -93,6 +93,10 @@ type UserDataCommand struct {
 	//	*UserDataCommand_UpdateUpload
 	//	*UserDataCommand_BindMediaStore
 	//	*UserDataCommand_ForgetMedia
+	//	*UserDataCommand_UpdateSubscription
+	//	*UserDataCommand_DeleteSubscription
+	//	*UserDataCommand_LeaseChanges
+	//	*UserDataCommand_AcknowledgeChanges
 	Command       isUserDataCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -639,6 +643,42 @@ func (x *UserDataCommand) GetForgetMedia() *ForgetMediaCommand {
 	return nil
 }
 
+func (x *UserDataCommand) GetUpdateSubscription() *UpdateSubscriptionRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_UpdateSubscription); ok {
+			return x.UpdateSubscription
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetDeleteSubscription() *DeleteSubscriptionRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_DeleteSubscription); ok {
+			return x.DeleteSubscription
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetLeaseChanges() *LeaseChangesCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_LeaseChanges); ok {
+			return x.LeaseChanges
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetAcknowledgeChanges() *AcknowledgeChangesRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_AcknowledgeChanges); ok {
+			return x.AcknowledgeChanges
+		}
+	}
+	return nil
+}
+
 type isUserDataCommand_Command interface {
 	isUserDataCommand_Command()
 }
@@ -923,6 +963,26 @@ type UserDataCommand_ForgetMedia struct {
 	ForgetMedia *ForgetMediaCommand `protobuf:"bytes,74,opt,name=forget_media,json=forgetMedia,proto3,oneof"`
 }
 
+type UserDataCommand_UpdateSubscription struct {
+	// Runs ChangeService.UpdateSubscription, without waiting for other cells.
+	UpdateSubscription *UpdateSubscriptionRequest `protobuf:"bytes,100,opt,name=update_subscription,json=updateSubscription,proto3,oneof"`
+}
+
+type UserDataCommand_DeleteSubscription struct {
+	// Runs ChangeService.DeleteSubscription, without waiting for other cells.
+	DeleteSubscription *DeleteSubscriptionRequest `protobuf:"bytes,101,opt,name=delete_subscription,json=deleteSubscription,proto3,oneof"`
+}
+
+type UserDataCommand_LeaseChanges struct {
+	// Internal: serves ChangeService.LeaseChanges.
+	LeaseChanges *LeaseChangesCommand `protobuf:"bytes,102,opt,name=lease_changes,json=leaseChanges,proto3,oneof"`
+}
+
+type UserDataCommand_AcknowledgeChanges struct {
+	// Runs ChangeService.AcknowledgeChanges.
+	AcknowledgeChanges *AcknowledgeChangesRequest `protobuf:"bytes,103,opt,name=acknowledge_changes,json=acknowledgeChanges,proto3,oneof"`
+}
+
 func (*UserDataCommand_RegisterDevice) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_RemoveDevice) isUserDataCommand_Command() {}
@@ -1034,6 +1094,14 @@ func (*UserDataCommand_UpdateUpload) isUserDataCommand_Command() {}
 func (*UserDataCommand_BindMediaStore) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_ForgetMedia) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_UpdateSubscription) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_DeleteSubscription) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_LeaseChanges) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_AcknowledgeChanges) isUserDataCommand_Command() {}
 
 // Internal: opens a session on a gateway lease, and creates or renews that lease in the user's cell.
 type ConnectDeviceCommand struct {
@@ -1429,6 +1497,10 @@ type UserDataResponse struct {
 	//	*UserDataResponse_UpdateUpload
 	//	*UserDataResponse_BindMediaStore
 	//	*UserDataResponse_ForgetMedia
+	//	*UserDataResponse_UpdateSubscription
+	//	*UserDataResponse_DeleteSubscription
+	//	*UserDataResponse_LeaseChanges
+	//	*UserDataResponse_AcknowledgeChanges
 	Response      isUserDataResponse_Response `protobuf_oneof:"response"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1975,6 +2047,42 @@ func (x *UserDataResponse) GetForgetMedia() *ForgetMediaResponse {
 	return nil
 }
 
+func (x *UserDataResponse) GetUpdateSubscription() *UpdateSubscriptionResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_UpdateSubscription); ok {
+			return x.UpdateSubscription
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetDeleteSubscription() *DeleteSubscriptionResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_DeleteSubscription); ok {
+			return x.DeleteSubscription
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetLeaseChanges() *LeaseChangesResult {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_LeaseChanges); ok {
+			return x.LeaseChanges
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetAcknowledgeChanges() *AcknowledgeChangesResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_AcknowledgeChanges); ok {
+			return x.AcknowledgeChanges
+		}
+	}
+	return nil
+}
+
 type isUserDataResponse_Response interface {
 	isUserDataResponse_Response()
 }
@@ -2260,6 +2368,26 @@ type UserDataResponse_ForgetMedia struct {
 	ForgetMedia *ForgetMediaResponse `protobuf:"bytes,74,opt,name=forget_media,json=forgetMedia,proto3,oneof"`
 }
 
+type UserDataResponse_UpdateSubscription struct {
+	// Result of ChangeService.UpdateSubscription.
+	UpdateSubscription *UpdateSubscriptionResponse `protobuf:"bytes,100,opt,name=update_subscription,json=updateSubscription,proto3,oneof"`
+}
+
+type UserDataResponse_DeleteSubscription struct {
+	// Result of ChangeService.DeleteSubscription.
+	DeleteSubscription *DeleteSubscriptionResponse `protobuf:"bytes,101,opt,name=delete_subscription,json=deleteSubscription,proto3,oneof"`
+}
+
+type UserDataResponse_LeaseChanges struct {
+	// Internal: result of LeaseChangesCommand.
+	LeaseChanges *LeaseChangesResult `protobuf:"bytes,102,opt,name=lease_changes,json=leaseChanges,proto3,oneof"`
+}
+
+type UserDataResponse_AcknowledgeChanges struct {
+	// Result of ChangeService.AcknowledgeChanges.
+	AcknowledgeChanges *AcknowledgeChangesResponse `protobuf:"bytes,103,opt,name=acknowledge_changes,json=acknowledgeChanges,proto3,oneof"`
+}
+
 func (*UserDataResponse_RegisterDevice) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_RemoveDevice) isUserDataResponse_Response() {}
@@ -2371,6 +2499,14 @@ func (*UserDataResponse_UpdateUpload) isUserDataResponse_Response() {}
 func (*UserDataResponse_BindMediaStore) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_ForgetMedia) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_UpdateSubscription) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_DeleteSubscription) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_LeaseChanges) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_AcknowledgeChanges) isUserDataResponse_Response() {}
 
 // Internal: result of ConnectDeviceCommand.
 type ConnectDeviceResult struct {
@@ -2588,7 +2724,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xaf\"\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x8f%\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2658,7 +2794,11 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rupdate_upload\x18H \x01(\v2\x1e.kvraft.v1.UpdateUploadCommandB\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x04 \x02(\x02H\x00R\fupdateUpload\x12Z\n" +
 	"\x10bind_media_store\x18I \x01(\v2 .kvraft.v1.BindMediaStoreCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\x0ebindMediaStore\x12P\n" +
-	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\vforgetMediaB\t\n" +
+	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\vforgetMedia\x12W\n" +
+	"\x13update_subscription\x18d \x01(\v2$.kvraft.v1.UpdateSubscriptionRequestH\x00R\x12updateSubscription\x12W\n" +
+	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionRequestH\x00R\x12deleteSubscription\x12S\n" +
+	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\fleaseChanges\x12W\n" +
+	"\x13acknowledge_changes\x18g \x01(\v2$.kvraft.v1.AcknowledgeChangesRequestH\x00R\x12acknowledgeChangesB\t\n" +
 	"\acommand\"\xa1\x02\n" +
 	"\x14ConnectDeviceCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -2680,7 +2820,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xcc!\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xa0$\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2744,7 +2884,11 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rreserve_media\x18G \x01(\v2\x1f.kvraft.v1.ReserveMediaResponseH\x00R\freserveMedia\x12F\n" +
 	"\rupdate_upload\x18H \x01(\v2\x1f.kvraft.v1.UpdateUploadResponseH\x00R\fupdateUpload\x12M\n" +
 	"\x10bind_media_store\x18I \x01(\v2!.kvraft.v1.BindMediaStoreResponseH\x00R\x0ebindMediaStore\x12C\n" +
-	"\fforget_media\x18J \x01(\v2\x1e.kvraft.v1.ForgetMediaResponseH\x00R\vforgetMediaB\n" +
+	"\fforget_media\x18J \x01(\v2\x1e.kvraft.v1.ForgetMediaResponseH\x00R\vforgetMedia\x12X\n" +
+	"\x13update_subscription\x18d \x01(\v2%.kvraft.v1.UpdateSubscriptionResponseH\x00R\x12updateSubscription\x12X\n" +
+	"\x13delete_subscription\x18e \x01(\v2%.kvraft.v1.DeleteSubscriptionResponseH\x00R\x12deleteSubscription\x12D\n" +
+	"\rlease_changes\x18f \x01(\v2\x1d.kvraft.v1.LeaseChangesResultH\x00R\fleaseChanges\x12X\n" +
+	"\x13acknowledge_changes\x18g \x01(\v2%.kvraft.v1.AcknowledgeChangesResponseH\x00R\x12acknowledgeChangesB\n" +
 	"\n" +
 	"\bresponse\"C\n" +
 	"\x13ConnectDeviceResult\x12,\n" +
@@ -2834,58 +2978,66 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*UpdateUploadCommand)(nil),                // 60: kvraft.v1.UpdateUploadCommand
 	(*BindMediaStoreCommand)(nil),              // 61: kvraft.v1.BindMediaStoreCommand
 	(*ForgetMediaCommand)(nil),                 // 62: kvraft.v1.ForgetMediaCommand
-	(*RegisterDeviceResponse)(nil),             // 63: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),               // 64: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),                // 65: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),               // 66: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),             // 67: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),              // 68: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),                // 69: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),              // 70: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),        // 71: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),              // 72: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),                  // 73: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),                // 74: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),                // 75: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),                // 76: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),                // 77: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),            // 78: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),         // 79: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),         // 80: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),                // 81: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),        // 82: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),                 // 83: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),         // 84: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),          // 85: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),                  // 86: kvraft.v1.EraseUserResponse
-	(*SuspendUserResponse)(nil),                // 87: kvraft.v1.SuspendUserResponse
-	(*UpdateQuotasResponse)(nil),               // 88: kvraft.v1.UpdateQuotasResponse
-	(*UpdateRoleResponse)(nil),                 // 89: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),                 // 90: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),            // 91: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),            // 92: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),                // 93: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),                // 94: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),                 // 95: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),                // 96: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),               // 97: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),               // 98: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),         // 99: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),                // 100: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),              // 101: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),                   // 102: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),               // 103: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),            // 104: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),           // 105: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil),     // 106: kvraft.v1.AcknowledgePushEntriesResponse
-	(*UpdateConversationSettingsResponse)(nil), // 107: kvraft.v1.UpdateConversationSettingsResponse
-	(*ClearConversationResponse)(nil),          // 108: kvraft.v1.ClearConversationResponse
-	(*DeleteMediaResponse)(nil),                // 109: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),               // 110: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),               // 111: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),             // 112: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),                // 113: kvraft.v1.ForgetMediaResponse
-	(*Session)(nil),                            // 114: kvraft.v1.Session
+	(*UpdateSubscriptionRequest)(nil),          // 63: kvraft.v1.UpdateSubscriptionRequest
+	(*DeleteSubscriptionRequest)(nil),          // 64: kvraft.v1.DeleteSubscriptionRequest
+	(*LeaseChangesCommand)(nil),                // 65: kvraft.v1.LeaseChangesCommand
+	(*AcknowledgeChangesRequest)(nil),          // 66: kvraft.v1.AcknowledgeChangesRequest
+	(*RegisterDeviceResponse)(nil),             // 67: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),               // 68: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),                // 69: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),               // 70: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),             // 71: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),              // 72: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),                // 73: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),              // 74: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),        // 75: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),              // 76: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),                  // 77: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),                // 78: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),                // 79: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),                // 80: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),                // 81: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),            // 82: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),         // 83: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),         // 84: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),                // 85: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),        // 86: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),                 // 87: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),         // 88: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),          // 89: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),                  // 90: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),                // 91: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),               // 92: kvraft.v1.UpdateQuotasResponse
+	(*UpdateRoleResponse)(nil),                 // 93: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),                 // 94: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),            // 95: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),            // 96: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),                // 97: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),                // 98: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),                 // 99: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),                // 100: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),               // 101: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),               // 102: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),         // 103: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),                // 104: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),              // 105: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),                   // 106: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),               // 107: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 108: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 109: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 110: kvraft.v1.AcknowledgePushEntriesResponse
+	(*UpdateConversationSettingsResponse)(nil), // 111: kvraft.v1.UpdateConversationSettingsResponse
+	(*ClearConversationResponse)(nil),          // 112: kvraft.v1.ClearConversationResponse
+	(*DeleteMediaResponse)(nil),                // 113: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),               // 114: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),               // 115: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),             // 116: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),                // 117: kvraft.v1.ForgetMediaResponse
+	(*UpdateSubscriptionResponse)(nil),         // 118: kvraft.v1.UpdateSubscriptionResponse
+	(*DeleteSubscriptionResponse)(nil),         // 119: kvraft.v1.DeleteSubscriptionResponse
+	(*LeaseChangesResult)(nil),                 // 120: kvraft.v1.LeaseChangesResult
+	(*AcknowledgeChangesResponse)(nil),         // 121: kvraft.v1.AcknowledgeChangesResponse
+	(*Session)(nil),                            // 122: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	12,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -2944,68 +3096,76 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	60,  // 53: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
 	61,  // 54: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
 	62,  // 55: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	63,  // 56: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	64,  // 57: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	65,  // 58: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	66,  // 59: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	67,  // 60: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	68,  // 61: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	69,  // 62: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	7,   // 63: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	8,   // 64: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	70,  // 65: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	71,  // 66: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	72,  // 67: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	73,  // 68: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	74,  // 69: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	75,  // 70: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	76,  // 71: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	77,  // 72: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	78,  // 73: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	79,  // 74: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	80,  // 75: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	81,  // 76: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	82,  // 77: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	83,  // 78: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	84,  // 79: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	85,  // 80: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	9,   // 81: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	86,  // 82: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	10,  // 83: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	11,  // 84: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	87,  // 85: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
-	88,  // 86: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
-	89,  // 87: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	90,  // 88: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	91,  // 89: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	92,  // 90: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	93,  // 91: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	94,  // 92: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	95,  // 93: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	96,  // 94: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	97,  // 95: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	98,  // 96: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	99,  // 97: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	100, // 98: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	101, // 99: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	102, // 100: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	103, // 101: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	104, // 102: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	105, // 103: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	106, // 104: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	107, // 105: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
-	108, // 106: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	109, // 107: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	110, // 108: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	111, // 109: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	112, // 110: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	113, // 111: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	114, // 112: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	113, // [113:113] is the sub-list for method output_type
-	113, // [113:113] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	63,  // 56: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionRequest
+	64,  // 57: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionRequest
+	65,  // 58: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
+	66,  // 59: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
+	67,  // 60: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	68,  // 61: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	69,  // 62: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	70,  // 63: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	71,  // 64: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	72,  // 65: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	73,  // 66: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	7,   // 67: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	8,   // 68: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	74,  // 69: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	75,  // 70: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	76,  // 71: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	77,  // 72: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	78,  // 73: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	79,  // 74: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	80,  // 75: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	81,  // 76: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	82,  // 77: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	83,  // 78: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	84,  // 79: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	85,  // 80: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	86,  // 81: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	87,  // 82: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	88,  // 83: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	89,  // 84: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	9,   // 85: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	90,  // 86: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	10,  // 87: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	11,  // 88: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	91,  // 89: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	92,  // 90: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	93,  // 91: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	94,  // 92: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	95,  // 93: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	96,  // 94: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	97,  // 95: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	98,  // 96: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	99,  // 97: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	100, // 98: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	101, // 99: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	102, // 100: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	103, // 101: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	104, // 102: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	105, // 103: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	106, // 104: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	107, // 105: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	108, // 106: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	109, // 107: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	110, // 108: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	111, // 109: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
+	112, // 110: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	113, // 111: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	114, // 112: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	115, // 113: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	116, // 114: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	117, // 115: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	118, // 116: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResponse
+	119, // 117: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResponse
+	120, // 118: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
+	121, // 119: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
+	122, // 120: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	121, // [121:121] is the sub-list for method output_type
+	121, // [121:121] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -3079,6 +3239,10 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_UpdateUpload)(nil),
 		(*UserDataCommand_BindMediaStore)(nil),
 		(*UserDataCommand_ForgetMedia)(nil),
+		(*UserDataCommand_UpdateSubscription)(nil),
+		(*UserDataCommand_DeleteSubscription)(nil),
+		(*UserDataCommand_LeaseChanges)(nil),
+		(*UserDataCommand_AcknowledgeChanges)(nil),
 	}
 	file_kvraft_v1_user_data_proto_msgTypes[6].OneofWrappers = []any{
 		(*UserDataResponse_RegisterDevice)(nil),
@@ -3137,6 +3301,10 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_UpdateUpload)(nil),
 		(*UserDataResponse_BindMediaStore)(nil),
 		(*UserDataResponse_ForgetMedia)(nil),
+		(*UserDataResponse_UpdateSubscription)(nil),
+		(*UserDataResponse_DeleteSubscription)(nil),
+		(*UserDataResponse_LeaseChanges)(nil),
+		(*UserDataResponse_AcknowledgeChanges)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

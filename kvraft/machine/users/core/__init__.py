@@ -7,6 +7,7 @@ effects, outbox          cross-owner effects, and where those for other cells wa
 incarnations, previews   the owners of a reused ID; effects that their users already see
 placement                which rows this cell serves
 quotas                   the cluster's limits on queue shares and history
+rewrites                 deletions that require a rewrite of the files
 timers                   an index of rows by deadline
 invariants               the findings of invariant checks
 """

@@ -33,6 +33,7 @@
     0b <lease> <S>                              the slots in which a lease has sessions
     0c 00                                       whether auth is enabled
     0c 00 q                                     the cluster's quotas
+    0c 00 s                                     the subscriptions of the change feed
     0c 01 <role>                                its grants
     0c 02 <principal>                           its roles
     0c 03 <sha256>                              the token with this digest
@@ -48,10 +49,11 @@
     02 04 <lease> <user> 00 <device>            session changes by lease; only in the watch history
 
 `history_rows`, `push_feed` and `timers` define further tags of a user, the kind 07 and the spaces 0d and 0e.
+`change_rows` defines the kind 10 and the spaces 18 and 19.
 IDs are UTF-8 without control characters, so a zero byte terminates them and rows sort in ID order.
 
 All rows of a slot's owners are in that slot's key ranges, so that they can move to another cell
-(`kvraft.machine.cells`). The spaces 07, 08 and 0a to 11 belong to no slot.
+(`kvraft.machine.cells`). The spaces 07, 08 and 0a to 19 belong to no slot.
 """
 
 from __future__ import annotations
@@ -109,6 +111,7 @@ class RowKind(IntEnum):
     MEDIA_LINK = 8
     PREVIEW = 9
     GATEWAY_SESSION = 10
+    CHANGES = 16
 
 
 OWNED = (_OWNED, _SENT)
@@ -496,6 +499,7 @@ AUTH = _AUTH
 """The key of the row that records whether auth is enabled."""
 QUOTAS = _AUTH + b"q"
 """Among the auth rows, because every cell has a copy of those."""
+SUBSCRIPTIONS = _AUTH + b"s"
 ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))
 TOKENS = (_TOKEN, prefix_end(_TOKEN))

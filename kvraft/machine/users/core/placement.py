@@ -8,7 +8,17 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import ShardMap
 
-__all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "is_served", "of_row", "served", "serves", "slots_of"]
+__all__ = [
+    "SEQUENCE_FLOOR",
+    "first_slot",
+    "is_moving",
+    "is_served",
+    "of_row",
+    "served",
+    "serves",
+    "shard_of",
+    "slots_of",
+]
 
 ALL_SHARDS = range(SHARDS)
 
@@ -16,6 +26,11 @@ ALL_SHARDS = range(SHARDS)
 def serves(space: UserSpace, owner_id: str) -> bool:
     """Returns whether the rows of a user or group are in this cell."""
     return space.shards is None or space.shards[shard_of(owner_id)] in SERVED
+
+
+def serves_shard(space: UserSpace, shard: int) -> bool:
+    """Like `serves`, for a shard."""
+    return space.shards is None or space.shards[shard] in SERVED
 
 
 def is_served(state: StateReader, owner_id: str) -> bool:

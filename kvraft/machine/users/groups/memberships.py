@@ -11,6 +11,7 @@ from kvraft.machine import features, work
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, group_rows, incarnations, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
@@ -140,6 +141,7 @@ def _erased(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Itera
     group.member_count -= 1
     if not group.member_count:
         delete_group(space, group_id)
+        recording.group_changed(space, group_id, "", Change(change=message_pb2.MEMBERSHIP_CHANGE_DELETED))
         return
     change = Change(change=message_pb2.MEMBERSHIP_CHANGE_LEFT, user_ids=[user_id])
     if gone.role == group_rows.OWNER:
@@ -169,6 +171,7 @@ def announce(
     """Reports a change to the members and to those who `departed` with it, if the group enables events.
 
     Blocks do not apply: every member needs the member list."""
+    recording.group_changed(space, group.group_id, actor_id, change)
     if not group.membership_events:
         return
     event = fanout.new_event(space, actor_id, "", "", group.group_id)

@@ -20,6 +20,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.accounts.fanout import Order, Recipient
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
@@ -77,9 +78,9 @@ def _optional_reads(request: message_pb2.SendMessageRequest) -> Callable[[StateR
 
 
 def _follows(request: message_pb2.SendMessageRequest) -> Iterator[tuple[str, str]]:
-    """A reply follows the copies of the question, and a forward follows the share of its file."""
+    """A reply follows the effects of the question, and a forward follows the share of its file."""
     message = request.message
-    if _has_copies(request):
+    if not message.group_id:
         yield message.sender_id, message.user_id
     if (file := _file_of(request)) is not None:
         yield message.sender_id, file[0]
@@ -166,6 +167,7 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         _keep(space, message, to[0][2])
     if message.media is not None:
         media_shares.attach(space, message, to)
+    recording.sent(space, message, to[0][2], times[1])
     record.remember(result)
     return result
 
@@ -309,6 +311,7 @@ def _send_to_group(
         history.add_to_group(space, effect)
     yield from route.send(effect)
     media_shares.attach(space, message, to)
+    recording.sent(space, message, False, times[1])
     outcome = _SCHEDULED if times[0] else _QUEUED
     if not accepting and not pending and not (effect.prepared[2] and _needs_no_queue(space, message)):
         outcome = _BLOCKED if with_room else _NO_RECIPIENTS

@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 from kvraft import compiled
 from kvraft.api.operations import operations
 from kvraft.machine.users.accounts import fanout
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.registry import COMMANDS
 from kvraft.machine.users.messages import sends
@@ -79,6 +80,7 @@ def _is_allowed(frame: FrameType | None, is_read: bool) -> bool:
     """Effects may touch other owners, and a command that declares foreign reads may read them."""
     allowed = {kind.handler.__code__ for kind in effects._KINDS.values()}
     allowed.add(fanout._receive_in_steps.__code__)  # its handler returns these steps
+    allowed.add(recording._append.__code__)  # a partition has the first slot of its shard
     allowed |= {each.handler.__code__ for each in COMMANDS.values() if is_read and each.reads}
     allowed |= {sends._send_to_group.__code__} if is_read else set()
     while frame is not None and frame.f_code not in allowed:
