@@ -1,4 +1,4 @@
-"""HistoryService and SettingsService: the reads of conversations and settings, on any node."""
+"""HistoryService: the reads of conversations, on any node."""
 
 # ruff: noqa: N802 - gRPC names the methods
 
@@ -25,7 +25,7 @@ from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import common_pb2, history_pb2, message_pb2, settings_pb2
+from kvraft.v1 import common_pb2, history_pb2, message_pb2
 
 _REVISION_BYTES = 8
 _POSITION_BYTES_MAX = _REVISION_BYTES + 1 + USER_ID_BYTES_MAX
@@ -268,15 +268,3 @@ def _unblocked(
     unblocked = [each for each in markers if not blocks.is_between(state, user_id, each.user_id)]
     known = [each for each in unblocked if shard_of(each.user_id) not in unavailable]
     return known, len(known) < len(unblocked)
-
-
-class SettingsServicer(UserService):
-    """Serves the user settings of one node."""
-
-    async def GetUserSettings(
-        self, request: settings_pb2.GetUserSettingsRequest, _context: Context
-    ) -> settings_pb2.GetUserSettingsResponse:
-        check_user_id("user_id", request.user_id)
-        state = await self._fresh(request.consistency, request.min_revision)
-        user = user_of(state, request.user_id)
-        return settings_pb2.GetUserSettingsResponse(header=self._header(), settings=user.settings)
