@@ -55,6 +55,8 @@ class Applying:
         self._before: StateView | None = None
         """The state before a command that is half done."""
         self._on_views: list[tuple[Callable[[StateView], None], bool]] = []
+        self.dropped = self.evicted = 0
+        """The sums of these fields of `Touched` since the node started."""
         self.committed_ms = 0
         """When this node knew that the entries were committed that are being applied, or were last."""
 
@@ -159,6 +161,8 @@ class Applying:
         """Tells what was changed to those who wait for it."""
         replica, machine = self._replica, self._replica.machine
         replica.watches.revocations += machine.touched.revocations
+        self.dropped += machine.touched.dropped
+        self.evicted += machine.touched.evicted
         replica.store.history.record(machine.changes, machine.clock_ms)
         replica.watches.publish(machine.changes, machine.revision)
         replica.watches.presence.publish(machine.touched)

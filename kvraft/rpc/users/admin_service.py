@@ -18,6 +18,7 @@ from kvraft.machine.cells import residue
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys, quotas, rewrites
+from kvraft.machine.users.history import sizes
 from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
@@ -147,6 +148,7 @@ class AdminServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision)
         user_of(state, request.user_id)
         response = admin_pb2.GetUserStatusResponse(header=self._header(), quotas=quotas.of(state))
+        response.history_bytes = sizes.history_bytes(state, request.user_id)
         if end_ms := revocations.suspension_end_ms(state, request.user_id, self._node.time_ms()):
             response.suspension_end_time.FromMilliseconds(end_ms)
         return response

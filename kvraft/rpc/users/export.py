@@ -18,7 +18,9 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine.machine import read_memory
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows, keys, previews
 from kvraft.machine.users.history import conversations
 from kvraft.machine.users.history.history_rows import Place
@@ -76,7 +78,7 @@ def _counted(lines: list[Line], counts: Counter[str]) -> Iterator[bytes]:
 
 
 def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[Line | Part]:
-    yield "user", _user(user_id, user)
+    yield "user", _user(state, user_id, user)
     for device in user.devices:
         yield "device", _fields(device)
     for session in sessions.of_user(state, user_id):
@@ -133,10 +135,12 @@ def _entries(
     return lines, None
 
 
-def _user(user_id: str, user: row_pb2.UserRow) -> dict[str, Any]:
+def _user(state: StateReader, user_id: str, user: row_pb2.UserRow) -> dict[str, Any]:
     fields = {"user_id": user_id, "device_set_revision": str(user.device_set_revision)}
     if user.revoke_time_ms:
         fields["revoke_time"] = _time(user.revoke_time_ms)
+    if end_ms := revocations.suspension_end_ms(state, user_id, read_memory(state)[1]):
+        fields["suspension_end_time"] = _time(end_ms)
     if user.last_seen_day_ms:
         fields["last_seen_day"] = _time(user.last_seen_day_ms)
     return fields

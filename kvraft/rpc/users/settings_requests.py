@@ -1,4 +1,4 @@
-"""Validation of user settings, conversation settings and history retention. Each check raises RequestError."""
+"""Validation of user and conversation settings, and of history retention. Each check raises RequestError."""
 
 from __future__ import annotations
 

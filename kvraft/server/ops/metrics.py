@@ -410,6 +410,18 @@ METRICS: tuple[Metric[Seen], ...] = (
     # --- what is stored, and what is wrong ---
     Metric(GAUGE, "kvraft_revision", "Current revision of the state.", lambda seen: seen.node.revision),
     Metric(
+        COUNTER,
+        "kvraft_queue_dropped_total",
+        "Accepted messages and events that a queue had no room for. Every node of a cell counts them.",
+        lambda seen: seen.node.replica.applying.dropped,
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_history_evicted_total",
+        "History entries that were deleted to stay within a quota. Every node of a cell counts them.",
+        lambda seen: seen.node.replica.applying.evicted,
+    ),
+    Metric(
         GAUGE,
         "kvraft_push_ready_entries",
         f"Push feed entries that wait for a worker, counted up to {PUSH_ENTRIES_COUNTED_MAX:,}. Leased and "

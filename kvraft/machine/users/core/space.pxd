@@ -1,7 +1,7 @@
 from kvraft.machine.space cimport KvSpace
 
 cdef class Touched:
-    cdef public object cells, erased, lost_shards, revocations
+    cdef public object cells, dropped, erased, evicted, lost_shards, revocations
     cdef public dict posted, queues, received, sessions, visibility
 
 cdef class UserSpace:

@@ -26,7 +26,9 @@ class Touched:
 
     __slots__ = (
         "cells",
+        "dropped",
         "erased",
+        "evicted",
         "lost_shards",
         "posted",
         "queues",
@@ -53,6 +55,8 @@ class Touched:
         """The shards for which the outbox has new entries."""
         self.received: dict[tuple[int, int], int] = {}
         """By source and destination shard, the last outbox entry that arrived."""
+        self.dropped = self.evicted = 0
+        """For metrics: messages that skipped a queue, and history entries that a quota removed."""
         self.lost_shards = False
         """Whether this cell stopped serving some shards."""
 

@@ -155,6 +155,7 @@ class OpenQueue:
         if self._space.level < features.DROP_COUNTS:
             return
         self.row.dropped += 1
+        self._space.touched.dropped += 1
         if is_recoverable:
             parsed = Message.FromString(message.encoded)
             conversation = missed.conversation_of(parsed, self.user_id)
