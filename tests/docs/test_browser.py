@@ -56,6 +56,7 @@ class Chat:
 
 
 @pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
+@pytest.mark.nightly
 def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path / "old", auth=True) as cluster, AsyncExitStack() as stack:
