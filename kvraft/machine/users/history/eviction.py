@@ -69,4 +69,5 @@ def _free_block(space: UserSpace, place: Place, log: Thread) -> bool:
         if log.blocks() < blocks:
             return True
         removals.remove_oldest(space, place, log, *found)
+        space.touched.evicted += 1
     return False
