@@ -15,7 +15,7 @@ cdef class Outgoing:
     cdef public str message_id, sender_id, sender_device_id, user_id, group_id
     cdef public object content_type
     cdef public bytes payload
-    cdef public object media
+    cdef public object media, attachment
     cdef public str conversation_id
     cdef public bint request_receipt
     cdef public object view

@@ -51,6 +51,8 @@ class Outgoing:
     """The options of the request."""
     disappear_ms: int = 0
     """`Message.disappear_time`, or 0."""
+    attachment: object = None
+    """The file that `media` names, once it has been found (`media_shares.prepare`)."""
 
 
 @dataclass
@@ -176,7 +178,7 @@ def _outgoing(reader: Reader) -> Outgoing | None:
     message.group_id = ""
     message.content_type = reader.integer(6, _INT32_MAX)
     message.payload = reader.data(7)
-    message.media = None
+    message.media = message.attachment = None
     message.disappear_ms = 0
     message.conversation_id = reader.text(9)
     is_time_valid = True

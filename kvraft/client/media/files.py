@@ -63,6 +63,7 @@ class MediaFiles:
         *,
         mime_type: str = "",
         media_id: str = "",
+        file_name: str = "",
         ttl_s: float | None = None,
         progress: Callable[[int, int], object] | None = None,
     ) -> Media:
@@ -70,8 +71,9 @@ class MediaFiles:
 
         `source` is the content, a path, or a binary file object, which is read from its current position.
         `mime_type` defaults to the type of a path's extension. `media_id` defaults to a random ID; set it to
-        deduplicate your own retries. `ttl_s` is the file's lifetime, from 1 s to 366 days. After a failover,
-        the transfer starts again.
+        deduplicate your own retries. `file_name` is the name under which readers save the file; a path's
+        name is not disclosed unless you pass it. `ttl_s` is the file's lifetime, from 1 s to 366 days. After
+        a failover, the transfer starts again.
 
         Raises InvalidArgument (MEDIA_TOO_LARGE; MEDIA_CHECKSUM_MISMATCH if the file changes meanwhile),
         ResourceExhausted (MEDIA_QUOTA_EXCEEDED), AlreadyExists (MEDIA_ID_REUSED), OSError or ValueError.
@@ -80,7 +82,10 @@ class MediaFiles:
         if not mime_type and isinstance(source, str | Path):
             mime_type = mimetypes.guess_type(f"file{Path(source).suffix}")[0] or ""
         first = media_pb2.UploadMediaRequest(
-            user_id=user_id, media_id=media_id or os.urandom(16).hex(), mime_type=mime_type
+            user_id=user_id,
+            media_id=media_id or os.urandom(16).hex(),
+            mime_type=mime_type,
+            file_name=file_name,
         )
         if ttl_s is not None:
             check_number("ttl_s", ttl_s, 1, _TTL_S_MAX)
@@ -191,7 +196,10 @@ class MediaFiles:
         return whole_list(partial(self.list, user_id, consistency=consistency), lambda page: page.files)
 
     async def delete(self, media: Media | str) -> DeleteMediaResult:
-        """Deletes a file for all readers, if it exists. Messages that reference it are unchanged."""
+        """Deletes a file for all readers, if it exists. Messages that reference it are unchanged.
+
+        The URI in a forwarded message stands for that message's access only. To delete the file itself, the
+        application passes the `ref` that `get` returns."""
         user_id, media_id = _ids_of(media)
         request = media_pb2.DeleteMediaRequest(user_id=user_id, media_id=media_id)
         header, response = await write(self._pipeline, "delete_media", request)

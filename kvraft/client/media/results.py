@@ -15,7 +15,7 @@ class MediaFile:
     """The metadata of a stored file."""
 
     user_id: str
-    """ID of the owner, who uploaded the file."""
+    """ID of the owner, who uploaded the file. The recipients of a forward see its sender instead."""
     media_id: str
     ref: Media
     """The reference to send in a message, with the file's size, MIME type and SHA-256."""
@@ -25,6 +25,8 @@ class MediaFile:
     """When the file will be deleted; None if it does not expire."""
     references: int
     """Number of messages that reference the file. Shown only to the owner and the application."""
+    file_name: str = ""
+    """The name given at the upload, if any."""
 
     @classmethod
     def of(cls, message: media_pb2.Media) -> MediaFile:
@@ -35,6 +37,7 @@ class MediaFile:
             message.create_time.ToDatetime(UTC),
             message.expire_time.ToDatetime(UTC) if message.HasField("expire_time") else None,
             message.references,
+            message.file_name,
         )
 
 

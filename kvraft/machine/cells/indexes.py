@@ -34,17 +34,10 @@ def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes |
         _index_lease(space, index, keys.session_of_lease_row(row_key)[0], keys.slot_of_row(row_key))
     if row_key.startswith(shards.OWNERS) and row_key[_KIND_AT] == keys.RowKind.CHANGES:
         change_rows.count_moved(space, row_key, row, previous)
-    if _is_media_file(row_key):
+    if row_key.startswith(shards.OWNERS) and media_rows.is_file(row_key):
         for sign, each in ((-1, previous), (1, row)):
             if each is not None:
                 media.add_usage(space, media_rows.TOTAL, sign, sign * MediaRow.FromString(each).size_bytes)
-
-
-def _is_media_file(row_key: bytes) -> bool:
-    if not row_key.startswith(shards.OWNERS) or row_key[_KIND_AT] != keys.RowKind.USER:
-        return False
-    rest = row_key[len(keys.owner_prefix(row_key)) :]
-    return rest.startswith(media_rows.TAG + media_rows.FILE) and not rest.partition(b"\0")[2]
 
 
 def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
@@ -57,12 +50,13 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
     if kind == keys.RowKind.OUTBOX:
         index_key = outbox.index_key_of(row_key, row)
         return [] if index_key is None else [(index_key, keys.NO_ROW)]
+    media_keys = [timer] if (timer := media_rows.timer_of(row_key, row)) else []
+    if media_rows.is_file(row_key):
+        media_keys.append(media_rows.OBJECTS + MediaRow.FromString(row).object_name)
+    if media_keys:
+        return [(each, keys.NO_ROW) for each in media_keys]
     if kind not in (keys.RowKind.USER, keys.RowKind.GROUP_HISTORY):
         return []
-    if _is_media_file(row_key):
-        file = MediaRow.FromString(row)
-        timer = [timers.key(file.due_ms, media_rows.TAG, row_key)] if file.due_ms else []
-        return [(each, keys.NO_ROW) for each in (media_rows.OBJECTS + file.object_name, *timer)]
     rest = row_key[len(keys.owner_prefix(row_key)) :]
     if rest.startswith(history_rows.THREAD):
         return [

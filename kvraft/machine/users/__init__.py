@@ -8,7 +8,8 @@ Each layer imports only those below it:
 
     commands, due, erasure, check   dispatch, deadlines, user erasure and invariant checks
     messages                        sends, edits, acknowledgements and read markers
-    media, groups                   media files; group membership
+    groups                          group membership
+    media                           media files, and who can read them
     changes                         the change feed
     accounts                        devices, sessions, contacts, blocks, settings and fan-out to users
     push                            push tokens, leases and alerts

@@ -31,7 +31,7 @@ _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
     history_rows.TIMER: history_check.deadline,
     **change_check.DEADLINES,
     push_feed.TIMER: push_check.deadline,
-    media_rows.TAG: media_check.deadline,
+    **media_rows.DEADLINES,
 }
 """By kind of timer: reads the deadline in a row."""
 

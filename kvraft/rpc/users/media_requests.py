@@ -7,8 +7,10 @@ import re
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import AHEAD_MS_MAX, DAY_MS, MEDIA_BYTES_MAX, MEDIA_CHUNK_BYTES_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.users.media import media, media_rows
 from kvraft.rpc.rules import check_count, check_most, invalid
+from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_user_id
 from kvraft.rpc.users.field_rules import check_fields, validator
 from kvraft.rpc.users.message_requests import MIME_TYPE_BYTES_MAX, SHA256_BYTES
@@ -17,6 +19,9 @@ from kvraft.v1 import media_pb2
 DEFAULT_MIME_TYPE = "application/octet-stream"
 DURATION_MS_MAX = 100 * AHEAD_MS_MAX
 _MIME_TYPE = re.compile(r"[\w!#$&^.+-]+/[\w!#$&^.+-]+( *;[ -~]*)?", re.ASCII)
+FILE_NAME_BYTES_MAX = 255
+_NOT_IN_FILE_NAME = re.compile(r"[/\\\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]")
+"""Includes the directional overrides, which can disguise an extension."""
 _Update = media_pb2.UpdateUploadCommand
 
 
@@ -50,6 +55,11 @@ def _check_content(request: media_pb2.UploadMediaRequest | media_pb2.ReserveMedi
     if not request.size_bytes:
         raise invalid("size_bytes", "is 0; give the size of the file, which must not be empty")
     _check_length("sha256", request.sha256, SHA256_BYTES)
+    if request.file_name:
+        feature_level.require(features.MESSAGE_LIFETIME, "file_name")
+        check_bytes("file_name", request.file_name, FILE_NAME_BYTES_MAX)
+        if _NOT_IN_FILE_NAME.search(request.file_name) or not request.file_name.strip(". "):
+            raise invalid("file_name", "must be a name without a directory or control characters")
 
 
 def _check_length(field: str, value: bytes, size_bytes: int) -> None:

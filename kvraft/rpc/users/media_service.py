@@ -41,6 +41,8 @@ _DRAIN_GAP_S, _DRAIN_S = 0.1, 3.0
 _SHARE_DELAYS_S = (0, 0.05, 0.15, 0.3, 0.5)
 
 Read = media_pb2.GetMediaRequest | media_pb2.DownloadMediaRequest
+Found = tuple[bytes, MediaRow]
+"""The key and row of a file."""
 
 
 class MediaServicer(UserService):
@@ -99,15 +101,17 @@ class MediaServicer(UserService):
     async def DownloadMedia(self, request: media_pb2.DownloadMediaRequest, context: Context) -> None:
         media_requests.check_read(request)
         async with self._downloads.take(request.viewer_id):
-            row = await self._find(request)
+            file, row = await self._find(request)
             if request.offset > row.size_bytes:
                 raise invalid("offset", f"is {request.offset:,}, but the file has {row.size_bytes:,} bytes")
             end = min(row.size_bytes, request.offset + (request.length or row.size_bytes))
-            response = media_pb2.DownloadMediaResponse(header=self._header(), media=_visible(request, row))
+            response = media_pb2.DownloadMediaResponse(
+                header=self._header(), media=_visible(request, file, row)
+            )
             if request.offset == end:
                 await send(context, response, self._reader_timeout_s)
             with self.keeper.reporting():
-                async with contextlib.aclosing(self._content(request, row, end)) as content:
+                async with contextlib.aclosing(self._content(file, row, request.offset, end)) as content:
                     async for data in content:
                         for start in range(0, len(data), CHUNK_BYTES):
                             response.data = data[start : start + CHUNK_BYTES]
@@ -115,11 +119,9 @@ class MediaServicer(UserService):
                             response = media_pb2.DownloadMediaResponse()
                         self.keeper.counts["downloaded_bytes"] += len(data)
 
-    async def _content(
-        self, request: media_pb2.DownloadMediaRequest, row: MediaRow, end: int
-    ) -> AsyncGenerator[bytes]:
+    async def _content(self, file: bytes, row: MediaRow, offset: int, end: int) -> AsyncGenerator[bytes]:
         """Yields a range. The end of a whole file is withheld unless its SHA-256 is correct."""
-        offset, digest = request.offset, hashlib.sha256()
+        digest = hashlib.sha256()
         is_whole = (offset, end) == (0, row.size_bytes)
         store_id = await self.keeper.readable_id() if offset < end else b""
         while offset < end:
@@ -130,7 +132,7 @@ class MediaServicer(UserService):
                 await asyncio.to_thread(digest.update, data)
             if data is None or (is_whole and offset == end and digest.digest() != row.sha256):
                 await self._node.fresh()
-                if not await self.keeper.is_in_use(request.user_id, request.media_id, row.object_name):
+                if not await self.keeper.is_in_use(*media_rows.ids_of(file), row.object_name):
                     raise RequestError.of(Reason.MEDIA_NOT_FOUND)  # deleted during the download
                 raise await self.keeper.missing()
             yield data
@@ -139,8 +141,8 @@ class MediaServicer(UserService):
         self, request: media_pb2.GetMediaRequest, _context: Context
     ) -> media_pb2.GetMediaResponse:
         media_requests.check_read(request)
-        row = await self._find(request)
-        return media_pb2.GetMediaResponse(header=self._header(), media=_visible(request, row))
+        file, row = await self._find(request)
+        return media_pb2.GetMediaResponse(header=self._header(), media=_visible(request, file, row))
 
     async def ListMedia(
         self, request: media_pb2.ListMediaRequest, _context: Context
@@ -180,33 +182,36 @@ class MediaServicer(UserService):
             raise error.in_doubt() from None
         return media_pb2.AdoptMediaStoreResponse(header=self._headers.at(revision), deleted_files=deleted)
 
-    async def _find(self, request: Read) -> MediaRow:
+    async def _find(self, request: Read) -> Found:
         """In a sharded cluster a message can arrive before its share has reached the file's cell."""
         ids = request.user_id, request.media_id, request.viewer_id
         is_early = self._node.cells.is_sharded and request.viewer_id not in ("", request.user_id)
         for delay_s in _SHARE_DELAYS_S if is_early else (0,):
             await asyncio.sleep(delay_s)
             await self._fresh(request.consistency, request.min_revision)
-            if (row := await self._readable(*ids)) is not None:
-                return row
+            if (found := await self._readable(*ids)) is not None:
+                return found
         raise RequestError.of(Reason.MEDIA_NOT_FOUND)
 
-    async def _readable(self, user_id: str, media_id: str, viewer_id: str) -> MediaRow | None:
+    async def _readable(self, user_id: str, media_id: str, viewer_id: str) -> Found | None:
         """One share is enough, even if the file was also sent to a group whose cell is unavailable."""
 
-        def read(state: StateReader) -> MediaRow | None:
-            return media_shares.readable(state, user_id, media_id, viewer_id)
+        def read(state: StateReader) -> Found | None:
+            return media_shares.resolve(state, user_id, media_id, viewer_id)
 
-        row, unavailable = await self._read_available(lambda state, skipped: (read(state), skipped))
-        if unavailable and (row is None or shard_of(viewer_id) in unavailable):
+        found, unavailable = await self._read_available(lambda state, skipped: (read(state), skipped))
+        if unavailable and (found is None or shard_of(viewer_id) in unavailable):
             return await self._read(read)
-        return row
+        return found
 
 
-def _visible(request: Read, row: MediaRow) -> media_pb2.Media:
+def _visible(request: Read, file: bytes, row: MediaRow) -> media_pb2.Media:
+    """Only the owner and the application learn which file the IDs of a forward stand for."""
+    owner_id, media_id = media_rows.ids_of(file)
+    if request.viewer_id in ("", owner_id):
+        return media_rows.public(owner_id, media_id, row)
     media = media_rows.public(request.user_id, request.media_id, row)
-    if request.viewer_id not in ("", request.user_id):
-        media.ClearField("references")
+    media.ClearField("references")
     return media
 
 

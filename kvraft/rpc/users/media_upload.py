@@ -99,6 +99,7 @@ class Upload:
                 mime_type=request.mime_type,
                 size_bytes=request.size_bytes,
                 sha256=request.sha256,
+                file_name=request.file_name,
                 quota_bytes=settings.quota_bytes,
                 timeout_ms=2 * settings.upload_timeout_ms,
             )

@@ -249,8 +249,24 @@ class Model:
                 continue
             is_possible = True
             has_arrived = viewer is file.owner or (message.accepted.has_applied and shared.has_applied)
-            is_certain |= shared.is_certain and (eventually or has_arrived)
+            is_kept = self.is_kept(message, None if viewer is file.owner else viewer)
+            is_certain |= is_kept and shared.is_certain and (eventually or has_arrived)
         return {is_possible, is_certain}
+
+    def is_kept(self, message: Message, viewer: Account | None = None) -> bool:
+        """Returns whether a viewer's history, or anyone's, still has a message, if it was sent with history.
+        Otherwise access to its file ends some time after the queued copies have gone."""
+        send = message.send
+        if not send.history:
+            return True
+        if is_group(send.to):
+            logs = [self.groups[send.to].log] if self.groups[send.to].members else []
+        else:
+            sides = [
+                each for each in ([viewer] if viewer else message.readers) if each in self.accounts.values()
+            ]
+            logs = [view.log for each in sides for view in each.views.values()]
+        return any(send.message in log.entries and not log.entries[send.message].is_trimmed for log in logs)
 
     def _share(self, message: Message, viewer: Account) -> Outcome | None:
         """After leaving a group, a user keeps access only through the history."""

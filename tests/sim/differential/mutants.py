@@ -41,7 +41,7 @@ MUTANTS = (
     ),
     _mutant(
         "a share waits for its channel",
-        _edit(sends._awaits, "[request.message.sender_id, file[0]]", "[request.message.sender_id]"),
+        _edit(sends._awaits, "[request.message.sender_id, *owner_ids]", "[request.message.sender_id]"),
         _edit(media_shares._remove_share, "space.shards is None or", "True or"),
     ),
 )

@@ -137,6 +137,8 @@ def _comparable(value: object) -> object:
         if fields.get("content_type") in (message_pb2.CONTENT_TYPE_EVENT, message_pb2.CONTENT_TYPE_RECEIPT):
             del fields["message_id"]  # which has a revision
             fields.pop("payload", None)  # a receipt's has a time; the model has checked the rest
+        if "/fwd-" in fields.get("uri", ""):
+            fields["uri"] = fields["uri"].rpartition("/")[0]  # the ID of a forward has a time
         return fields
     if isinstance(value, dict):
         return {key: _comparable(each) for key, each in value.items()}

@@ -52,6 +52,8 @@ def test_the_digest_is_in_the_query_or_a_header_and_they_must_agree() -> None:
     ("mime_type", "served"),
     [
         ("IMAGE/PNG", "image/png"),
+        *((each, each) for each in ("audio/mp3", "audio/m4a", "audio/x-m4a", "audio/amr", "audio/3gpp")),
+        ("audio/AMR-WB", "audio/amr-wb"),
         ("video/mp4;x=1,text/html", "video/mp4"),
         *(
             (active, "application/octet-stream")
@@ -69,3 +71,19 @@ def test_only_passive_types_are_served_inline(mime_type: str, served: str) -> No
     headers = of_download(media_pb2.Media(media_id="f", ref={"mime_type": mime_type}))
     assert headers["Content-Type"] == served
     assert headers["Content-Disposition"].startswith("attachment") == (served == "application/octet-stream")
+
+
+@pytest.mark.parametrize(
+    ("mime_type", "file_name", "disposition"),
+    [
+        ("image/png", "", "inline"),
+        ("application/pdf", "", 'attachment; filename="f"'),
+        ("image/png", "my cat.png", 'inline; filename="my cat.png"'),
+        ("text/html", "€ rates", "attachment; filename=\"_ rates\"; filename*=UTF-8''%E2%82%AC%20rates"),
+        ("text/html", 'a";x=%41', "attachment; filename=\"a__x=_41\"; filename*=UTF-8''a%22%3Bx%3D%2541"),
+        ("text/html", "a\r\nb\\", "attachment; filename=\"a__b_\"; filename*=UTF-8''a%0D%0Ab%5C"),
+    ],
+)
+def test_a_file_name_stays_one_parameter(mime_type: str, file_name: str, disposition: str) -> None:
+    media = media_pb2.Media(media_id="f", ref={"mime_type": mime_type}, file_name=file_name)
+    assert of_download(media)["Content-Disposition"] == disposition

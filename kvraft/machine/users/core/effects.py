@@ -99,7 +99,7 @@ class Route:
     __slots__ = ("_remote", "_source", "_space", "local")
 
     def __init__(
-        self, space: UserSpace, source_id: str, owners: Sequence[Owner], allows_local: bool = True
+        self, space: UserSpace, source_id: Owner, owners: Sequence[Owner], allows_local: bool = True
     ) -> None:
         self._space = space
         self._remote: dict[int, list[Owner]] = {}
@@ -107,7 +107,7 @@ class Route:
         """The owners whose rows the command can read and change."""
         if space.shards is None:
             return
-        self._source, local = shard_of(source_id), []
+        self._source, local = source_id if isinstance(source_id, int) else shard_of(source_id), []
         for owner in owners:
             shard = owner if isinstance(owner, int) else shard_of(owner)
             if allows_local and shard not in self._remote and outbox.is_direct(space, self._source, shard):
@@ -131,7 +131,7 @@ class Route:
         return (self.local and _KINDS[effect.kind].handler(self._space, self.local, effect)) or ()
 
 
-def send(space: UserSpace, source_id: str, owners: Sequence[Owner], effect: Effect) -> None:
+def send(space: UserSpace, source_id: Owner, owners: Sequence[Owner], effect: Effect) -> None:
     """Applies an effect of the owner `source_id` to other owners, now or through the outbox."""
     route = Route(space, source_id, owners, not _KINDS[effect.kind].always_posted)
     steps = route.send(effect)

@@ -17,6 +17,7 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history, history_rows, retention, versions
+from kvraft.machine.users.media import media_links
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, message_pb2
 
@@ -36,6 +37,7 @@ def delete_group(space: UserSpace, group_id: str) -> None:
     """Deletes a group without members. Its history is hidden at once, and deleted by its timer."""
     _delete(space, keys.group_key(group_id))
     retention.recheck(space, history_rows.group_log(group_id), clear=True)
+    media_links.end_group(space, group_id)
 
 
 def put_member(space: UserSpace, group_id: str, changed: group_pb2.GroupMember) -> None:

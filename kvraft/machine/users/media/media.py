@@ -8,17 +8,18 @@ deleted that content. A crash at any step therefore leaves no unknown object.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from kvraft.api.limits import MEDIA_FILES_MAX, MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.media_row_pb2 import MediaRow
+from kvraft.machine import work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.space import ROW_WORK, UserSpace
-from kvraft.machine.users.media import media_rows
+from kvraft.machine.users.media import media_holds, media_links, media_rows
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import media_pb2
 
@@ -59,6 +60,7 @@ def reserve(
         mime_type=command.mime_type,
         size_bytes=command.size_bytes,
         sha256=command.sha256,
+        file_name=command.file_name,
     )
     put(space, file, row, space.clock_ms + command.timeout_ms)
     space.put(media_rows.OBJECTS + row.object_name, keys.NO_ROW, None)
@@ -89,14 +91,26 @@ def update_upload(space: UserSpace, command: _Update) -> media_pb2.UpdateUploadR
     return media_pb2.UpdateUploadResponse(media=media)
 
 
-@command("delete_media", work=_REMOVE_WORK_MAX)
+def _deletion_reads(request: media_pb2.DeleteMediaRequest) -> Callable[[StateReader], object] | None:
+    if media_rows.forwarding_message(request.media_id) is None:
+        return None
+    return lambda state: media_links.of_forward(state, request.user_id, request.media_id)
+
+
+def _deletion_awaits(_: StateReader, request: media_pb2.DeleteMediaRequest) -> list[int]:
+    message = media_rows.forwarding_message(request.media_id)
+    return [] if message is None else [media_rows.shard_of_message(message)]
+
+
+@command("delete_media", work=_REMOVE_WORK_MAX, reads=_deletion_reads, awaits=_deletion_awaits)
 def delete(space: UserSpace, request: media_pb2.DeleteMediaRequest) -> media_pb2.DeleteMediaResponse:
-    """Deletes a file or an unfinished upload."""
+    """Deletes a file or an unfinished upload. For the URI of a forward, it ends that message's share."""
     file = media_rows.file_key(request.user_id, request.media_id)
     row = media_rows.find(space.state, file)
     if row is not None:
         remove(space, file, row)
-    return media_pb2.DeleteMediaResponse(deleted=row is not None and not row.withdrawn_create_ms)
+        return media_pb2.DeleteMediaResponse(deleted=not row.withdrawn_create_ms)
+    return media_pb2.DeleteMediaResponse(deleted=media_links.revoke(space, request.user_id, request.media_id))
 
 
 @command("bind_media_store")
@@ -169,19 +183,16 @@ def unlink(space: UserSpace, file: bytes, message: bytes, object_name: bytes) ->
     effects.send(space, keys.owner_of_row(file), [shard], Effect(space, "media_unlink", link))
 
 
-@effects.handler("media_unlink")
-def _delete_link(space: UserSpace, _: object, effect: Effect) -> None:
-    if (file := space.get(effect.body)) is not None:
-        space.delete(effect.body, file)
-
-
 def erasure_work(state: StateReader, user_id: str) -> int:
     """Returns an upper bound of the work of `erase`."""
+    if any(media_rows.prefixed(state, media_rows.hold_key(user_id))):
+        return work.ENDLESS  # their number is not recorded
     return media_rows.usage(state, media_rows.usage_key(user_id)).files * _REMOVE_WORK_MAX
 
 
 def erase(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Removes the files of a user who is being erased, in steps of one file."""
+    """Removes the holds and files of a user who is being erased, in steps."""
+    yield from media_holds.erase(space, user_id)
     for media_id, row in media_rows.rows_of(space.state, user_id):
         remove(space, media_rows.file_key(user_id, media_id), row)
         yield 0

@@ -11,6 +11,7 @@ from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
     REFERENCE_COUNT,
+    UNREADABLE,
     UNREADABLE_ROW,
     Report,
     read_row,
@@ -18,11 +19,6 @@ from kvraft.machine.users.core.invariants import (
 from kvraft.machine.users.media import media_rows
 
 _SUBJECT = "media"
-
-
-def deadline(row: bytes) -> int:
-    """Returns the deadline in the row of a file."""
-    return MediaRow.FromString(row).due_ms
 
 
 class MediaCheck:
@@ -38,6 +34,9 @@ class MediaCheck:
         self._user_id = user_id
         if rest in (media_rows.USAGE, media_rows.READER):
             return
+        if rest.startswith(media_rows.HOLD):
+            self._timer(f"user {user_id}", media_rows.hold_key(user_id, rest[1:]), row)
+            return
         name, _, message = rest[1:].partition(b"\x00")
         subject, file = f"user {user_id}, file {name.decode()}", media_rows.file_key(user_id, name.decode())
         if rest[:1] != media_rows.FILE:
@@ -49,15 +48,27 @@ class MediaCheck:
             owner = self._report.owner(file, MediaRow.FromString, subject)
             if owner is None or self._report.is_sharded:
                 return
-            if self._get(media_rows.link_key(message, owner.object_name)) != file:
+            link = self._get(media_rows.link_key(message, owner.object_name))
+            if link is None or media_rows.decode_link(link).file != file:
                 self._report.found(MISPLACED_INDEX, subject, "a share is not indexed under its message")
         else:
             self._file(subject, file, MediaRow.FromString(row))
 
-    def link(self, row_key: bytes, file: bytes) -> None:
-        """Checks a link from a message to a file."""
-        if not self._report.is_sharded and self._get(file + media_rows.message_of_link(row_key)) is None:
+    def link(self, row_key: bytes, row: bytes) -> None:
+        """Checks a link from a message to a file, or a sweep."""
+        try:
+            self._timer(_SUBJECT, row_key, row)
+        except UNREADABLE as error:
+            self._report.found(UNREADABLE_ROW, _SUBJECT, f"row {row_key.hex()}: {error}")
+            return
+        if self._report.is_sharded or media_rows.is_sweep(row_key):
+            return
+        if self._get(media_rows.decode_link(row).file + media_rows.message_of_link(row_key)) is None:
             self._report.found(MISPLACED_INDEX, _SUBJECT, f"link {row_key.hex()} has no share")
+
+    def _timer(self, subject: str, row_key: bytes, row: bytes) -> None:
+        if (timer := media_rows.timer_of(row_key, row)) is not None and self._get(timer) is None:
+            self._report.found(MISPLACED_INDEX, subject, f"row {row_key.hex()} has no timer for its deadline")
 
     def finish_user(self) -> None:
         """Compares the usage of the user whose rows have ended."""

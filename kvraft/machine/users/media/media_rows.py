@@ -4,31 +4,43 @@
     U m 01                          the revision since which the user can be a reader of others' files
     U m 02 <media id> 00            a file or unfinished upload
     U m 02 <media id> 00 <message>  a share: the access that one message gives to the file
-    04 S 08 <digest> <object>       a link: the file that a message to an owner of the slot references
+    U m 03 <message>                a hold: the user has a queued copy of a message that has left the history
+    04 S 08 <rest> <object>         a link: the file that a message to an owner of the slot references
+    04 S 08 <revision>              a sweep: the links of a group that was deleted then are being withdrawn
     0f 00                           the identity of the object store
     0f 01                           the usage of all users
     0f 02 <object>                  the objects in use
     0f 03 <revision> <object>       garbage: objects to delete from the store
 
-<message> is the slot of a message's destination and a <digest> of its IDs. <object> is random, so the garbage
-list and the object store name no user.
+<message> is the slot of a message's destination, followed by <rest>: a digest of its IDs and, from level 3
+on, its accept time. <object> is random, so the garbage list and the object store name no user.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from hashlib import blake2b
 
 from kvraft.api import media_uris
-from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaStoreRow, MediaUsageRow
+from kvraft.internal.v1.media_row_pb2 import (
+    MediaHoldRow,
+    MediaLinkRow,
+    MediaRow,
+    MediaStoreRow,
+    MediaSweepRow,
+    MediaUsageRow,
+)
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import keys
+from kvraft.machine.plain import Outgoing
+from kvraft.machine.users.core import keys, placement, timers
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import media_pb2
+from kvraft.v1 import media_pb2, message_pb2
 
 TAG = b"m"
-"""Of a user's rows, and of their timers."""
-USAGE, READER, FILE = b"\x00", b"\x01", b"\x02"
+"""Of a user's rows, and of the timers of files."""
+LINK_TIMER, HOLD_TIMER, SWEEP_TIMER = b"L", b"O", b"W"
+USAGE, READER, FILE, HOLD = b"\x00", b"\x01", b"\x02", b"\x03"
 """The byte after the tag."""
 NAME_BYTES = 16
 """Of an object name, a store ID and a marker."""
@@ -36,6 +48,14 @@ NAME_BYTES = 16
 STORE, TOTAL = b"\x0f\x00", b"\x0f\x01"
 OBJECTS, GARBAGE = b"\x0f\x02", b"\x0f\x03"
 GARBAGE_ENTRY_BYTES = 8 + NAME_BYTES
+
+_DIGEST_BYTES, _TIME_BYTES = 2 + 16, 6
+"""The parts of a <message>."""
+_SWEEP_KEY_BYTES = 4 + 8
+_FORWARD_ID = re.compile(rf"fwd-([0-9a-f]{{{2 * (_DIGEST_BYTES + _TIME_BYTES)}}})")
+
+Named = Outgoing | message_pb2.Message | message_pb2.DeleteMessageRequest
+"""Has the IDs of a message."""
 
 
 def usage_key(user_id: str) -> bytes:
@@ -56,20 +76,121 @@ def shares_range(file: bytes) -> tuple[bytes, bytes]:
     return file + b"\x00", prefix_end(file)
 
 
-def message_digest(sender_id: str, message_id: str, user_id: str, group_id: str) -> bytes:
-    """Returns the <message> of a message to a user or group."""
-    destination = keys.group_key(group_id) if group_id else keys.user_key(user_id)
-    digest = blake2b(destination + f"{sender_id}\0{message_id}".encode(), digest_size=16).digest()
-    return keys.slot_of_row(destination).to_bytes(2, "big") + digest
+def digest_of(message: Named) -> bytes:
+    """Returns a <message> without its accept time."""
+    destination = keys.group_key(message.group_id) if message.group_id else keys.user_key(message.user_id)
+    ids = f"{message.sender_id}\0{message.message_id}".encode()
+    return (
+        keys.slot_of_row(destination).to_bytes(2, "big") + blake2b(destination + ids, digest_size=16).digest()
+    )
+
+
+def message_of(message: Named, accept_ms: int) -> bytes:
+    """Returns a <message>. The time tells apart the messages that reuse an ID."""
+    return digest_of(message) + accept_ms.to_bytes(_TIME_BYTES)
+
+
+def accept_ms_of(message: bytes) -> int:
+    """Returns the accept time in a <message>, or 0 if it is of level 2."""
+    return int.from_bytes(message[_DIGEST_BYTES:])
+
+
+def shard_of_message(message: bytes) -> int:
+    """Returns the shard of the link of a <message>."""
+    return placement.of_row(link_key(message)) or 0
+
+
+def has_file(message: Outgoing | message_pb2.Message) -> bool:
+    """Returns whether a message claims to reference a file in kvraft."""
+    return message.media is not None and media_uris.is_ours(message.media.uri)
+
+
+def forward_id(message: bytes) -> str:
+    """Returns the media ID under which the sender of a <message> forwards the file of another user."""
+    return f"fwd-{message.hex()}"
+
+
+def forwarding_message(media_id: str) -> bytes | None:
+    """Reverses `forward_id`. Returns None for any other ID."""
+    match = _FORWARD_ID.fullmatch(media_id)
+    return None if match is None else bytes.fromhex(match[1])
+
+
+def pseudonym(object_name: bytes, user_id: str) -> bytes:
+    """Returns a user's name in the shares of one file, so that no ID outlives its user in another's rows."""
+    return blake2b(user_id.encode(), digest_size=16, key=object_name).digest()
+
+
+def hold_key(user_id: str, message: bytes = b"") -> bytes:
+    """Returns the key of a hold or, without `message`, the prefix of a user's holds."""
+    return keys.user_key(user_id) + TAG + HOLD + message
+
+
+def links_prefix(row_key: bytes) -> bytes:
+    """Returns the prefix of the links and sweeps in the slot of a row."""
+    return row_key[:3] + bytes((keys.RowKind.MEDIA_LINK,))
 
 
 def link_key(message: bytes, object_name: bytes = b"") -> bytes:
     """Returns the key of a link or, without `object_name`, the prefix of a message's links."""
-    return keys.OWNED[0] + message[:2] + bytes((keys.RowKind.MEDIA_LINK,)) + message[2:] + object_name
+    return links_prefix(keys.OWNED[0] + message[:2]) + message[2:] + object_name
 
 
 def message_of_link(row_key: bytes) -> bytes:
     return row_key[1:3] + row_key[4:-NAME_BYTES]
+
+
+def object_of_link(row_key: bytes) -> bytes:
+    return row_key[-NAME_BYTES:]
+
+
+def decode_link(row: bytes) -> MediaLinkRow:
+    """Decodes a link. At level 2 its row is the key of the file, which no encoded message starts like."""
+    return MediaLinkRow(file=row) if row.startswith(keys.OWNED[0]) else MediaLinkRow.FromString(row)
+
+
+def sweep_key(group_id: str, revision: int) -> bytes:
+    return links_prefix(keys.group_key(group_id)) + revision.to_bytes(8)
+
+
+def is_sweep(row_key: bytes) -> bool:
+    """Tells a sweep from a link."""
+    return len(row_key) == _SWEEP_KEY_BYTES
+
+
+def is_file(row_key: bytes) -> bool:
+    """Returns whether a row in `keys.OWNED` is that of a file or unfinished upload."""
+    return _timer_kind(row_key) == TAG
+
+
+DEADLINES: dict[bytes, Callable[[bytes], int]] = {
+    TAG: lambda row: MediaRow.FromString(row).due_ms,
+    LINK_TIMER: lambda row: decode_link(row).due_ms,
+    HOLD_TIMER: lambda row: MediaHoldRow.FromString(row).due_ms,
+    SWEEP_TIMER: lambda row: MediaSweepRow.FromString(row).due_ms,
+}
+"""By kind of timer: reads the deadline in a row."""
+
+
+def timer_of(row_key: bytes, row: bytes) -> bytes | None:
+    """Returns the key of the timer of a row in `keys.OWNED`, if it is a media row that has one."""
+    kind = _timer_kind(row_key)
+    due_ms = DEADLINES[kind](row) if kind else 0
+    return timers.key(due_ms, kind, row_key) if due_ms else None
+
+
+def _timer_kind(row_key: bytes) -> bytes:
+    if row_key[3] == keys.RowKind.MEDIA_LINK:
+        return SWEEP_TIMER if is_sweep(row_key) else LINK_TIMER
+    rest = row_key[len(keys.owner_prefix(row_key)) :] if row_key[3] == keys.RowKind.USER else b""
+    if rest.startswith(TAG + HOLD):
+        return HOLD_TIMER
+    return TAG if rest.startswith(TAG + FILE) and not rest.partition(b"\0")[2] else b""
+
+
+def ids_of(file: bytes) -> tuple[str, str]:
+    """Returns the user ID and media ID in the key of a file."""
+    return keys.owner_of_row(file), file[len(keys.owner_prefix(file) + TAG + FILE) : -1].decode()
 
 
 def garbage_key(revision: int, object_name: bytes = b"") -> bytes:
@@ -116,7 +237,7 @@ def files_of(state: StateReader, user_id: str, after: str = "") -> Iterator[medi
 def public(user_id: str, media_id: str, row: MediaRow) -> media_pb2.Media:
     """Returns a stored file as its owner sees it."""
     media = media_pb2.Media(user_id=user_id, media_id=media_id, references=row.references)
-    media.ref.uri = media_uris.uri_of(user_id, media_id)
+    media.file_name, media.ref.uri = row.file_name, media_uris.uri_of(user_id, media_id)
     media.ref.size_bytes, media.ref.mime_type, media.ref.sha256 = row.size_bytes, row.mime_type, row.sha256
     media.create_time.FromMilliseconds(row.create_ms)
     if row.due_ms:

@@ -1,19 +1,19 @@
 """Who can read a media file: its owner, and the participants of each message that references it.
 
 A message adds one share, however large its group is. A blocked message adds one too, without the blocker, so
-that the sender cannot tell the difference.
+that the sender cannot tell the difference. `media_links` decides when a share ends.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from hashlib import blake2b
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from kvraft.api import media_uris
 from kvraft.api.limits import MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow
+from kvraft.internal.v1.media_row_pb2 import MediaLinkRow, MediaRow, MediaShareRow
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
@@ -23,8 +23,9 @@ from kvraft.machine.users.core import effects, group_rows, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history_rows
-from kvraft.machine.users.media import media, media_rows
+from kvraft.machine.users.history import conversations, history_rows, retention
+from kvraft.machine.users.media import media, media_links, media_rows
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 
@@ -34,31 +35,65 @@ the meantime restores it."""
 _Share = cell_pb2.Effect.MediaShare
 
 
-def readable(state: StateReader, user_id: str, media_id: str, viewer_id: str) -> MediaRow | None:
-    """Returns a stored file if the viewer may read it. An empty `viewer_id` is the application."""
+class Attachment(NamedTuple):
+    """The file of a message that is being sent."""
+
+    file: bytes
+    row: MediaRow
+    times: tuple[int, int]
+    """When the message is queued (0: now) and when it expires (0: after the default time)."""
+
+
+def resolve(state: StateReader, user_id: str, media_id: str, viewer_id: str) -> tuple[bytes, MediaRow] | None:
+    """Returns the key and row of a stored file if the viewer may read it. An empty `viewer_id` is the
+    application. The IDs of a forward give access through that message only."""
     file = media_rows.file_key(user_id, media_id)
     row = media_rows.find(state, file)
+    shares: Iterable[MediaShareRow] = _shares_of(state, file)
+    if row is None and (forward := media_links.of_forward(state, user_id, media_id)) is not None:
+        file, shares = forward[1].file, [forward[1].share]
+        row = media_rows.find(state, file)
+        if row is not None and row.object_name != media_rows.object_of_link(forward[0]):
+            return None  # the ID was used again
     if row is None or not row.create_ms:
         return None
-    return row if viewer_id in ("", user_id) or _is_shared(state, file, row, viewer_id) else None
+    is_allowed = viewer_id in ("", keys.owner_of_row(file)) or _is_shared(state, shares, row, viewer_id)
+    return (file, row) if is_allowed else None
 
 
-def _is_shared(state: StateReader, file: bytes, row: MediaRow, viewer_id: str) -> bool:
+def readable(state: StateReader, user_id: str, media_id: str, viewer_id: str) -> MediaRow | None:
+    """Like `resolve`, without the key."""
+    found = resolve(state, user_id, media_id, viewer_id)
+    return None if found is None else found[1]
+
+
+def _shares_of(state: StateReader, file: bytes) -> Iterator[MediaShareRow]:
+    for _, row in state.scan(*media_rows.shares_range(file)):
+        yield MediaShareRow.FromString(row)
+
+
+def _is_shared(state: StateReader, shares: Iterable[MediaShareRow], row: MediaRow, viewer_id: str) -> bool:
     viewer = _digest(row, viewer_id)
     since = state.get(media_rows.reader_key(viewer_id))
-    for _, stored in state.scan(*media_rows.shares_range(file)):
-        share = MediaShareRow.FromString(stored)
+    for share in shares:
+        if viewer in share.excluded or (share.group_id and _has_cleared(state, share, viewer_id)):
+            continue
         # An earlier share was for an erased user who had the same ID.
         if viewer in share.readers and since is not None and int.from_bytes(since, "big") <= share.revision:
             return True
         if (
             share.group_id
-            and viewer not in share.excluded
             and _was_member(state, share, viewer_id)
             and not (share.is_unchecked and _blocks_sender(state, row, share, viewer_id))
         ):
             return True
     return False
+
+
+def _has_cleared(state: StateReader, share: MediaShareRow, viewer_id: str) -> bool:
+    """A member who clears a group changes only their view, so the link does not learn of it."""
+    view = state.get(history_rows.group_view(viewer_id, share.group_id).thread())
+    return view is not None and share.revision <= history_rows.decode_thread(view).cleared_revision
 
 
 def _blocks_sender(state: StateReader, row: MediaRow, share: MediaShareRow, viewer_id: str) -> bool:
@@ -84,21 +119,35 @@ def _was_member(state: StateReader, share: MediaShareRow, viewer_id: str) -> boo
     return seen is not None and next(seen.entries(share.revision - 1, share.revision), None) is not None
 
 
-def refusal(space: UserSpace, message: Outgoing) -> Failed | None:
-    """Returns why the sender cannot attach the message's file, if there is a reason. Changes no row."""
-    if message.media is None or space.level < features.MEDIA or not media_uris.is_ours(message.media.uri):
+def prepare(space: UserSpace, message: Outgoing, times: tuple[int, int]) -> Failed | None:
+    """Sets `message.attachment`, or returns why the sender cannot attach the file. Changes no row."""
+    if message.media is None or space.level < features.MEDIA or not media_rows.has_file(message):
         return None
     named = media_uris.parse(message.media.uri)
-    row = None if named is None else readable(space.foreign, *named, message.sender_id)
-    if row is None:
+    found = None if named is None else resolve(space.foreign, *named, message.sender_id)
+    if found is None:
         return Failed(Reason.MEDIA_NOT_FOUND)
+    file, row = found
     space.looked_at += row.references
     space.advance_to(reader_floor(space.foreign, message.sender_id))
     if message.media.size_bytes not in (0, row.size_bytes) or message.media.sha256 not in (b"", row.sha256):
         return Failed(Reason.MEDIA_REF_MISMATCH)
     if row.references >= MEDIA_REFERENCES_MAX:
         return Failed(Reason.TOO_MANY_MEDIA_REFERENCES)
+    message.attachment = Attachment(file, row, times)
+    if space.level >= features.MESSAGE_LIFETIME:
+        _name_sender(space, message, file)
     return None
+
+
+def _name_sender(space: UserSpace, message: Outgoing, file: bytes) -> None:
+    """Makes the URI name the sender, so that a forward does not reveal who uploaded the file."""
+    owner_id, media_id = media_rows.ids_of(file)
+    if owner_id != message.sender_id:
+        media_id = media_rows.forward_id(media_rows.message_of(message, space.clock_ms))
+    changed = message_pb2.Message.FromString(message.encoded)
+    changed.media.uri = media_uris.uri_of(message.sender_id, media_id)
+    message.encoded, message.media = changed.SerializeToString(deterministic=True), changed.media
 
 
 def reader_floor(state: StateReader, user_id: str) -> int:
@@ -111,23 +160,47 @@ def reader_floor(state: StateReader, user_id: str) -> int:
 
 
 def attach(space: UserSpace, message: Outgoing, addressed: Sequence[Recipient]) -> None:
-    """Lets the participants of an accepted message read its file. `refusal` has passed."""
-    if message.media is None or space.level < features.MEDIA:
+    """Lets the participants of an accepted message read the file that `prepare` has found, if any."""
+    if not isinstance(message.attachment, Attachment):
         return
-    named = media_uris.parse(message.media.uri)
-    if named is None:
+    (file, row, times), message.attachment = message.attachment, None
+    share = _share(space, message, row, addressed)
+    if space.level >= features.MESSAGE_LIFETIME:
+        row_key = media_rows.link_key(media_rows.message_of(message, space.clock_ms), row.object_name)
+        media_links.add(space, row_key, _link(space, message, file, share, times))
         return
-    file = media_rows.file_key(*named)
-    row = media_rows.find(space.foreign, file)
-    assert row is not None, f"file {file.hex()} was attached without a check"
-    digest = media_rows.message_digest(
-        message.sender_id, message.message_id, message.user_id, message.group_id
+    body = _Share(file=file, object_name=row.object_name, message=media_rows.digest_of(message), row=share)
+    row_key = media_rows.link_key(body.message, row.object_name)
+    space.put(
+        row_key, file, space.get(row_key)
+    )  # the message ID may be reused after the deduplication window
+    effect = Effect(space, "media_share", body)
+    effects.send(space, message.group_id or message.user_id, [keys.owner_of_row(file)], effect)
+
+
+def attach_early(space: UserSpace, message: Outgoing, addressed: Sequence[Recipient]) -> None:
+    """Call before a log gets the message, because a quota may remove it at once. Below level 3 the order of
+    effects is fixed, and `attach` does the work."""
+    if space.level >= features.MESSAGE_LIFETIME:
+        attach(space, message, addressed)
+
+
+def _link(
+    space: UserSpace, message: Outgoing, file: bytes, share: MediaShareRow, times: tuple[int, int]
+) -> MediaLinkRow:
+    link = MediaLinkRow(
+        file=file, share=share, has_history=message.keep_history, expire_ms=message.disappear_ms
     )
-    link = media_rows.link_key(digest, row.object_name)
-    space.put(link, file, space.get(link))  # the message ID may be reused after the deduplication window
-    share = _Share(file=file, object_name=row.object_name, message=digest)
-    share.row.CopyFrom(_share(space, message, row, addressed))
-    effects.send(space, message.group_id or message.user_id, [named[0]], Effect(space, "media_share", share))
+    if not message.keep_history:
+        link.expire_ms = min(filter(None, (link.expire_ms, times[1])), default=0)
+        return link
+    link.holders = len(set(share.readers))  # the logs: a group's, or one for each side that has the message
+    link.queued_until_ms = times[1] or space.clock_ms + DEFAULT_TTL_MS
+    if not message.group_id and len(share.readers) == 1:
+        # A blocked sender must not see the file go earlier than that of a delivered message.
+        age_ms = retention.of_user(space.get(keys.user_key(message.user_id)) or b"")[0]
+        link.keep_until_ms = space.clock_ms + age_ms
+    return link
 
 
 def _share(
@@ -176,21 +249,18 @@ def _add_share(space: UserSpace, _: object, effect: Effect) -> None:
         media.put(space, share.file, row, row.expire_ms)
 
 
-def linked_files(state: StateReader, request: message_pb2.DeleteMessageRequest) -> tuple[bytes, list[bytes]]:
+def linked_files(state: StateReader, message: media_rows.Named) -> tuple[bytes, list[bytes]]:
     """Returns the digest of a message, and the keys of the files that still list it."""
-    digest = media_rows.message_digest(
-        request.sender_id, request.message_id, request.user_id, request.group_id
-    )
-    return digest, [file for _, file in media_rows.prefixed(state, media_rows.link_key(digest))]
+    digest = media_rows.digest_of(message)
+    return digest, [link.file for _, link in media_links.links_of(state, digest)]
 
 
-def withdraw(space: UserSpace, request: message_pb2.DeleteMessageRequest, revision: int) -> None:
+def withdraw(space: UserSpace, message: media_rows.Named, revision: int) -> None:
     """Withdraws the access that the message of this revision gave."""
-    digest, files = linked_files(space.state, request)
-    for file in files:
-        share = _Share(file=file, message=digest, row=MediaShareRow(revision=revision))
-        effect = Effect(space, "media_withdrawal", share)
-        effects.send(space, request.group_id or request.user_id, [keys.owner_of_row(file)], effect)
+    for row_key, link in list(media_links.links_of(space.state, media_rows.digest_of(message))):
+        is_of_level_2 = not media_rows.accept_ms_of(media_rows.message_of_link(row_key))
+        if is_of_level_2 or (link.share.revision == revision and not link.is_withdrawn):
+            media_links.withdraw(space, row_key, link, revision)
 
 
 @effects.handler("media_withdrawal", early=True)
@@ -214,5 +284,4 @@ def _remove_share(space: UserSpace, _: object, effect: Effect) -> None:
 
 
 def _digest(row: MediaRow, user_id: str) -> bytes:
-    """Returns a user's pseudonym for one file, so that no ID outlives its user in another user's rows."""
-    return blake2b(user_id.encode(), digest_size=16, key=row.object_name).digest()
+    return media_rows.pseudonym(row.object_name, user_id)

@@ -86,9 +86,10 @@ def _follows(request: message_pb2.SendMessageRequest) -> Iterator[tuple[str, str
         yield message.sender_id, file[0]
 
 
-def _awaits(_: StateReader, request: message_pb2.SendMessageRequest) -> list[str]:
-    if (file := _file_of(request)) is not None:
-        return [request.message.sender_id, file[0]]
+def _awaits(state: StateReader, request: message_pb2.SendMessageRequest) -> list[str]:
+    if _file_of(request) is not None:
+        owner_ids = map(keys.owner_of_row, media_shares.linked_files(state, request.message)[1])
+        return [request.message.sender_id, *owner_ids]
     return [request.message.sender_id] if request.keep_history or _has_copies(request) else []
 
 
@@ -112,7 +113,7 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     times = _times(request, space.clock_ms)
     if times is None:
         return Failed(Reason.TIME_NOT_AHEAD)
-    if (refusal := media_shares.refusal(space, message)) is not None:
+    if (refusal := media_shares.prepare(space, message, times)) is not None:
         return refusal
     times = disappearing.stamp(space, message, times)
     collapse_key = request.collapse_key and collapse_keys.stored(space, request)
@@ -164,6 +165,8 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
     if message.copy_to_sender and sender_id != user_id:
         _copy_to_sender(space, message, payloads, times, collapse_key)
     if message.keep_history:
+        if message.media is not None:
+            media_shares.attach_early(space, message, to)
         _keep(space, message, to[0][2])
     if message.media is not None:
         media_shares.attach(space, message, to)
@@ -308,6 +311,7 @@ def _send_to_group(
     readers = [user_id for user_id, _, is_blocking in to if not is_blocking]
     effect.prepared = readers, accepting, [each for each in full if each.user_id not in blockers]
     if message.keep_history:
+        media_shares.attach_early(space, message, to)
         history.add_to_group(space, effect)
     yield from route.send(effect)
     media_shares.attach(space, message, to)

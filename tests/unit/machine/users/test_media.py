@@ -274,9 +274,9 @@ def test_the_check_notices_every_missing_row() -> None:
     store = MediaStore()
     before = store.rows()
     store.upload(lifetime_ms=DAY_MS)
-    store.send(media=REF)
+    store.send(media=REF, ttl={"seconds": 60})
     owned = media_rows.usage_key("ada")[:-1]
-    (link,) = (key for key, row in store.rows().items() if row.startswith(owned))
+    (link,) = (key for key, row in store.rows().items() if media_rows.file_key("ada", "f") in row)
     for key, row in store.rows().items():
         if (
             key not in before

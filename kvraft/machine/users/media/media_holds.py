@@ -1,0 +1,97 @@
+"""Holds: a user keeps access to a file while a device has yet to receive a message that has left the history.
+
+An acknowledgement does not know about files, so a timer checks the user's queues, less and less often. After
+the copy has gone, the hold lasts one more interval, in which the device can download the file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from kvraft.internal.v1 import cell_pb2
+from kvraft.internal.v1.media_row_pb2 import MediaHoldRow
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import effects, keys, timers
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.rows import devices_of
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.media import media_rows
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow
+
+FIRST_CHECK_MS, CHECK_MS_MAX = 10_000, 4 * 60 * 60 * 1_000
+_ENTRIES_MAX = 32
+"""Examined at the front of each queue."""
+_REORDERING_MS = 60_000
+"""How much newer than a message from another cell those before it in a queue are assumed to be, at most."""
+
+
+@effects.handler("media_probe")
+def _probe(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    body, released = effect.body, []
+    for user_id in user_ids:
+        row_key = media_rows.hold_key(user_id, body.message)
+        hold = MediaHoldRow(revision=body.revision, accept_ms=body.accept_ms, interval_ms=FIRST_CHECK_MS)
+        if space.get(row_key) is None and _is_queued(space, user_id, body.message, hold):
+            _put(space, row_key, hold)
+        else:
+            released.append(user_id)
+    _release(space, released, body.message, body.revision)
+
+
+def _is_queued(space: UserSpace, user_id: str, message: bytes, hold: MediaHoldRow) -> bool:
+    """Errs on the side of True while a long queue has not advanced past the time of the message."""
+    for device in devices_of(space.state, user_id):
+        rows = space.state.scan(*keys.entry_range(keys.queue_key(*device), 0))
+        entries = [EntryRow.decode(row) for _, row in islice(rows, _ENTRIES_MAX)]
+        space.looked_at += 1 + len(entries)
+        for entry in entries:
+            if len(entries) == _ENTRIES_MAX and entry.accept_ms <= hold.accept_ms + _REORDERING_MS:
+                return True
+            # Messages from different cells can have the same revision.
+            if entry.revision == hold.revision and message.startswith(
+                media_rows.digest_of(queues.message_of(space.state, entry))
+            ):
+                return True
+    return False
+
+
+def _put(space: UserSpace, row_key: bytes, hold: MediaHoldRow) -> None:
+    hold.due_ms = space.clock_ms + hold.interval_ms
+    timers.put(space, hold.due_ms, media_rows.HOLD_TIMER, row_key)
+    space.put(row_key, hold.SerializeToString(deterministic=True), space.get(row_key))
+
+
+def _release(space: UserSpace, user_ids: Sequence[str], message: bytes, revision: int) -> None:
+    if user_ids:
+        body = cell_pb2.Effect.MediaCopies(message=message, revision=revision, user_ids=user_ids)
+        effect = Effect(space, "media_release", body)
+        effects.send(space, user_ids[0], [media_rows.shard_of_message(message)], effect)
+
+
+@timers.fires(media_rows.HOLD_TIMER)
+def _check(space: UserSpace, row_key: bytes) -> None:
+    previous = space.get(row_key) or b""
+    hold, user_id = MediaHoldRow.FromString(previous), keys.owner_of_row(row_key)
+    message = row_key.removeprefix(media_rows.hold_key(user_id))
+    if hold.is_delivered:
+        space.delete(row_key, previous)
+        _release(space, [user_id], message, hold.revision)
+        return
+    if _is_queued(space, user_id, message, hold):
+        hold.interval_ms = min(2 * hold.interval_ms, CHECK_MS_MAX)
+    else:
+        hold.is_delivered = True
+    _put(space, row_key, hold)
+
+
+def erase(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Releases the holds of a user who is being erased, in steps."""
+    prefix = media_rows.hold_key(user_id)
+    for row_key, row in queues.rows_in_steps(space.state, prefix, prefix_end(prefix)):
+        hold = MediaHoldRow.FromString(row)
+        timers.delete(space, hold.due_ms, media_rows.HOLD_TIMER, row_key)
+        space.delete(row_key, row)
+        _release(space, [user_id], row_key.removeprefix(prefix), hold.revision)
+        yield 0
