@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from kvraft.api.addresses import MemberAddresses
 from kvraft.client import KvraftError
 from kvraft.local.child_nodes import loopback_members
