@@ -32,7 +32,7 @@ Modules:
     auth                 authentication and RBAC
     kv/                  reads, writes, transactions and watches
     leases/              leases and automatic renewal
-    users/               devices, sessions, prekeys, contacts, groups, settings, export and erasure
+    users/               devices, sessions, prekeys, contacts, groups, settings, quotas and administration
     messaging/           sending, receiving, queues, history and push
     media/               uploads and downloads of media files
     recipes/             locks, elections and barriers
@@ -131,16 +131,34 @@ _NAMES = {
     ),
     "listing": ("Listing",),
     "media.results": ("AdoptMediaStoreResult", "DeleteMediaResult", "MediaFile", "MediaPage", "MediaResult"),
+    "messaging.changes": (
+        "AcknowledgeChangesResult",
+        "ChangeBatch",
+        "ChangeEvent",
+        "ChangeKind",
+        "ChangeResult",
+        "LeaseChangesResult",
+        "SubscribeResult",
+        "Subscription",
+        "SubscriptionList",
+        "SubscriptionStatus",
+        "UnsubscribeResult",
+    ),
     "messaging.events": (
+        "ConversationCleared",
+        "GroupUpdated",
         "MembershipChange",
         "MembershipChanged",
         "MessageDeleted",
         "MessageEdited",
         "MessageEvent",
         "MessagesRead",
+        "SettingsChanged",
+        "SynchronizeRequired",
         "UnknownEvent",
     ),
     "messaging.history": (
+        "ClearConversationResult",
         "Conversation",
         "ConversationPage",
         "ConversationResult",
@@ -221,6 +239,7 @@ _NAMES = {
         "Erasure",
         "Finding",
         "StateCheck",
+        "SuspendUserResult",
         "UserExport",
     ),
     "users.contacts": (
@@ -237,6 +256,12 @@ _NAMES = {
         "UnblockResult",
         "UpdateContactResult",
         "UpdateContactsResult",
+    ),
+    "users.conversation_settings": (
+        "ConversationSettings",
+        "ConversationSettingsItem",
+        "ConversationSettingsPage",
+        "ConversationSettingsResult",
     ),
     "users.groups": (
         "AddMembersResult",
@@ -265,6 +290,7 @@ _NAMES = {
         "UploadPrekeysResult",
     ),
     "users.presence_watch": ("PresenceBatch", "PresenceWatch"),
+    "users.quotas": ("Quotas", "QuotasResult", "UpdateQuotasResult", "UserStatus"),
     "users.session_results": (
         "CloseSessionResult",
         "Device",

@@ -89,13 +89,29 @@ from kvraft.client.media.results import DeleteMediaResult
 from kvraft.client.media.results import MediaFile
 from kvraft.client.media.results import MediaPage
 from kvraft.client.media.results import MediaResult
+from kvraft.client.messaging.changes import AcknowledgeChangesResult
+from kvraft.client.messaging.changes import ChangeBatch
+from kvraft.client.messaging.changes import ChangeEvent
+from kvraft.client.messaging.changes import ChangeKind
+from kvraft.client.messaging.changes import ChangeResult
+from kvraft.client.messaging.changes import LeaseChangesResult
+from kvraft.client.messaging.changes import SubscribeResult
+from kvraft.client.messaging.changes import Subscription
+from kvraft.client.messaging.changes import SubscriptionList
+from kvraft.client.messaging.changes import SubscriptionStatus
+from kvraft.client.messaging.changes import UnsubscribeResult
+from kvraft.client.messaging.events import ConversationCleared
+from kvraft.client.messaging.events import GroupUpdated
 from kvraft.client.messaging.events import MembershipChange
 from kvraft.client.messaging.events import MembershipChanged
 from kvraft.client.messaging.events import MessageDeleted
 from kvraft.client.messaging.events import MessageEdited
 from kvraft.client.messaging.events import MessageEvent
 from kvraft.client.messaging.events import MessagesRead
+from kvraft.client.messaging.events import SettingsChanged
+from kvraft.client.messaging.events import SynchronizeRequired
 from kvraft.client.messaging.events import UnknownEvent
+from kvraft.client.messaging.history import ClearConversationResult
 from kvraft.client.messaging.history import Conversation
 from kvraft.client.messaging.history import ConversationPage
 from kvraft.client.messaging.history import ConversationResult
@@ -178,6 +194,7 @@ from kvraft.client.users.admin import EraseUserResult
 from kvraft.client.users.admin import Erasure
 from kvraft.client.users.admin import Finding
 from kvraft.client.users.admin import StateCheck
+from kvraft.client.users.admin import SuspendUserResult
 from kvraft.client.users.admin import UserExport
 from kvraft.client.users.contacts import BlockedPage
 from kvraft.client.users.contacts import BlockedUser
@@ -192,6 +209,10 @@ from kvraft.client.users.contacts import GetContactResult
 from kvraft.client.users.contacts import UnblockResult
 from kvraft.client.users.contacts import UpdateContactResult
 from kvraft.client.users.contacts import UpdateContactsResult
+from kvraft.client.users.conversation_settings import ConversationSettings
+from kvraft.client.users.conversation_settings import ConversationSettingsItem
+from kvraft.client.users.conversation_settings import ConversationSettingsPage
+from kvraft.client.users.conversation_settings import ConversationSettingsResult
 from kvraft.client.users.groups import AddMembersResult
 from kvraft.client.users.groups import DeleteGroupResult
 from kvraft.client.users.groups import Group
@@ -217,6 +238,10 @@ from kvraft.client.users.prekeys import TakePrekeysResult
 from kvraft.client.users.prekeys import UploadPrekeysResult
 from kvraft.client.users.presence_watch import PresenceBatch
 from kvraft.client.users.presence_watch import PresenceWatch
+from kvraft.client.users.quotas import Quotas
+from kvraft.client.users.quotas import QuotasResult
+from kvraft.client.users.quotas import UpdateQuotasResult
+from kvraft.client.users.quotas import UserStatus
 from kvraft.client.users.session_results import CloseSessionResult
 from kvraft.client.users.session_results import Device
 from kvraft.client.users.session_results import DeviceList
@@ -244,6 +269,7 @@ from kvraft.client.wire.links import TlsFiles
 __all__ = [
     "Aborted",
     "Access",
+    "AcknowledgeChangesResult",
     "AcknowledgePushResult",
     "AcknowledgeResult",
     "AddMemberResult",
@@ -270,7 +296,12 @@ __all__ = [
     "CellMember",
     "CellState",
     "CellStatus",
+    "ChangeBatch",
+    "ChangeEvent",
+    "ChangeKind",
+    "ChangeResult",
     "CheckProgress",
+    "ClearConversationResult",
     "Client",
     "ClientClosed",
     "CloseSessionResult",
@@ -284,8 +315,13 @@ __all__ = [
     "ContactUpdate",
     "ContentType",
     "Conversation",
+    "ConversationCleared",
     "ConversationPage",
     "ConversationResult",
+    "ConversationSettings",
+    "ConversationSettingsItem",
+    "ConversationSettingsPage",
+    "ConversationSettingsResult",
     "CountResult",
     "CreateTokenResult",
     "DeadLetter",
@@ -330,6 +366,7 @@ __all__ = [
     "GroupMember",
     "GroupResult",
     "GroupRole",
+    "GroupUpdated",
     "Header",
     "HeldLease",
     "HistoryEntry",
@@ -348,6 +385,7 @@ __all__ = [
     "Leader",
     "Leadership",
     "Lease",
+    "LeaseChangesResult",
     "LeaseExists",
     "LeaseLost",
     "LeaseNotFound",
@@ -406,6 +444,8 @@ __all__ = [
     "Queue",
     "QueuePage",
     "QueueResult",
+    "Quotas",
+    "QuotasResult",
     "Range",
     "RangePage",
     "RangeResult",
@@ -437,12 +477,18 @@ __all__ = [
     "SessionWatch",
     "SetPushTokenResult",
     "SetRoleResult",
+    "SettingsChanged",
     "SettingsResult",
     "ShardMap",
     "ShardMove",
     "Stale",
     "StateCheck",
     "Status",
+    "SubscribeResult",
+    "Subscription",
+    "SubscriptionList",
+    "SubscriptionStatus",
+    "SuspendUserResult",
     "SyncBarrier",
     "SyncClient",
     "SyncElection",
@@ -456,6 +502,7 @@ __all__ = [
     "SyncReceiver",
     "SyncSessionWatch",
     "SyncWatch",
+    "SynchronizeRequired",
     "TakePrekeysResult",
     "TakenPrekey",
     "TlsFiles",
@@ -470,14 +517,17 @@ __all__ = [
     "UnknownEvent",
     "Unread",
     "UnreadTotal",
+    "UnsubscribeResult",
     "UpdateContactResult",
     "UpdateContactsResult",
     "UpdateMemberResult",
+    "UpdateQuotasResult",
     "UploadPrekeysResult",
     "UserExport",
     "UserGroup",
     "UserGroupPage",
     "UserSettings",
+    "UserStatus",
     "Users",
     "Watch",
     "WhoAmIResult",

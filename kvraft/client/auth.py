@@ -47,6 +47,8 @@ class Resource(StrEnum):
     """All stored data. Backups require read access to it."""
     PUSH_FEED = "push-feed"
     """The feed of offline devices and their push tokens. A push worker requires write access to it."""
+    CHANGE_FEED = "change-feed"
+    """The change feed, with the messages of all users. A worker requires write access to it."""
 
 
 _ACCESSES = {
@@ -59,6 +61,7 @@ _RESOURCES = {
     Resource.AUTH: operation_pb2.RESOURCE_AUTH,
     Resource.ALL_DATA: operation_pb2.RESOURCE_ALL_DATA,
     Resource.PUSH_FEED: operation_pb2.RESOURCE_PUSH_FEED,
+    Resource.CHANGE_FEED: operation_pb2.RESOURCE_CHANGE_FEED,
 }
 _ACCESS_OF = {number: access for access, number in _ACCESSES.items()}
 _RESOURCE_OF = {number: resource for resource, number in _RESOURCES.items()}

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kvraft.client.kv.keyspace import Kv
     from kvraft.client.leases.leases import Leases
     from kvraft.client.media.files import MediaFiles
+    from kvraft.client.messaging.changes import Changes
     from kvraft.client.messaging.history import History
     from kvraft.client.messaging.messages import Messages
     from kvraft.client.messaging.push import Push
@@ -190,6 +191,13 @@ class Client:
         from kvraft.client.messaging.push import Push
 
         return Push(self._failover, self._pipeline)
+
+    @lazily
+    def changes(self) -> Changes:
+        """The change feed."""
+        from kvraft.client.messaging.changes import Changes
+
+        return Changes(self._failover, self._pipeline)
 
     @lazily
     def settings(self) -> Settings:

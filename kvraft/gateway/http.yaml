@@ -52,8 +52,13 @@ http:
     - {selector: kvraft.v1.HistoryService.GetUnreadTotal, get: "/v1/users/{user_id}/unread"}
     - {selector: kvraft.v1.HistoryService.ListHistory, get: "/v1/users/{user_id}/history"}
     - {selector: kvraft.v1.HistoryService.MarkRead, post: "/v1/users/{user_id}/history:markRead", body: "*"}
+    - {selector: kvraft.v1.HistoryService.ClearConversation, post: "/v1/users/{user_id}/history:clear", body: "*"}
     - {selector: kvraft.v1.SettingsService.GetUserSettings, get: "/v1/users/{user_id}/settings"}
     - {selector: kvraft.v1.SettingsService.UpdateUserSettings, patch: "/v1/users/{user_id}/settings", body: "*"}
+    - {selector: kvraft.v1.SettingsService.ListConversationSettings, get: "/v1/users/{user_id}/conversationSettings"}
+    - selector: kvraft.v1.SettingsService.UpdateConversationSettings
+      patch: "/v1/users/{user_id}/conversationSettings"
+      body: "*"
 
     # Push tokens and the push feed.
     - selector: kvraft.v1.PushService.SetPushToken
@@ -63,6 +68,13 @@ http:
     - {selector: kvraft.v1.PushService.ListPushTokens, get: "/v1/users/{user_id}/pushTokens"}
     - {selector: kvraft.v1.PushService.LeasePushEntries, post: "/v1/pushEntries:lease", body: "*"}
     - {selector: kvraft.v1.PushService.AcknowledgePushEntries, post: "/v1/pushEntries:acknowledge", body: "*"}
+
+    # The change feed.
+    - {selector: kvraft.v1.ChangeService.UpdateSubscription, put: "/v1/subscriptions/{subscription.name}", body: subscription}
+    - {selector: kvraft.v1.ChangeService.DeleteSubscription, delete: "/v1/subscriptions/{subscription}"}
+    - {selector: kvraft.v1.ChangeService.ListSubscriptions, get: "/v1/subscriptions"}
+    - {selector: kvraft.v1.ChangeService.LeaseChanges, post: "/v1/subscriptions/{subscription}:lease", body: "*"}
+    - {selector: kvraft.v1.ChangeService.AcknowledgeChanges, post: "/v1/subscriptions/{subscription}:acknowledge", body: "*"}
 
     # Devices, sessions, presence.
     - {selector: kvraft.v1.SessionService.RegisterDevice, put: "/v1/users/{user_id}/devices/{device_id}", body: "*"}
@@ -117,10 +129,14 @@ http:
       response_body: data
     - {selector: kvraft.v1.MediaService.DeleteMedia, delete: "/v1/users/{user_id}/media/{media_id}"}
 
-    # User export and erasure, and caller identity.
+    # User export, erasure and suspension, quotas, and caller identity.
     - {selector: kvraft.v1.AdminService.ExportUser, get: "/v1/users/{user_id}:export", response_body: lines}
     - {selector: kvraft.v1.AdminService.EraseUser, delete: "/v1/users/{user_id}"}
     - {selector: kvraft.v1.AdminService.GetErasure, get: "/v1/erasures/{erasure_id}"}
+    - {selector: kvraft.v1.AdminService.SuspendUser, post: "/v1/users/{user_id}:suspend", body: "*"}
+    - {selector: kvraft.v1.AdminService.GetUserStatus, get: "/v1/users/{user_id}/status"}
+    - {selector: kvraft.v1.AdminService.GetQuotas, get: "/v1/quotas"}
+    - {selector: kvraft.v1.AdminService.UpdateQuotas, patch: "/v1/quotas", body: "*"}
     - {selector: kvraft.v1.AuthService.WhoAmI, get: "/v1/me"}
     - {selector: kvraft.v1.ClusterService.Status, get: "/v1/status"}
 

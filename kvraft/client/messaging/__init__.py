@@ -5,6 +5,8 @@ messages             `client.messages`: sending, queues and dead letters
 results              result types
 history              `client.history`: conversations, their messages and read markers
 push                 `client.push`: push tokens and the push feed
+changes              `client.changes`: the change feed
+long_polls           waiting for the entries of either feed
 receiver             the message iterator for one device
 device_sessions      the session under which a receiver attaches
 cell_streams         one receive stream for each cell of a sharded cluster

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Literal
 
+from kvraft.client.users.conversation_settings import ConversationSettings
 from kvraft.client.users.groups import GroupRole, role_of
 from kvraft.v1 import message_pb2
 
@@ -23,13 +24,15 @@ class MessageEdited:
 
 @dataclass(frozen=True, slots=True)
 class MessageDeleted:
-    """The sender deleted an earlier message for everyone."""
+    """An earlier message of the sender was deleted for everyone."""
 
     kind: Literal["deleted"] = field(default="deleted", init=False, repr=False)
     message_id: str
     """ID of the deleted message."""
     revision: int
     """The revision at which the deleted message was accepted."""
+    moderator_id: str = ""
+    """ID of the group admin or owner who deleted it; empty if its sender or the application did."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,13 +84,64 @@ class MembershipChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class GroupUpdated:
+    """A group's title, data or options changed. The enclosing message has no sender if no user acted."""
+
+    kind: Literal["group_update"] = field(default="group_update", init=False, repr=False)
+    fields: tuple[str, ...]
+    """Names of the fields that changed, as in the gRPC API: `title`, `disappear_after` and so on."""
+    title: str = ""
+    """The new title, if it changed."""
+
+
+@dataclass(frozen=True, slots=True)
+class SettingsChanged:
+    """The settings of the conversation changed, on another of the user's devices or by the peer."""
+
+    kind: Literal["settings"] = field(default="settings", init=False, repr=False)
+    settings: ConversationSettings
+    """The new settings. If the sender is the peer, only `disappear_after_s` applies."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConversationCleared:
+    """The user cleared the conversation on another device."""
+
+    kind: Literal["cleared"] = field(default="cleared", init=False, repr=False)
+    through_revision: int
+    """The revision of the last entry that was removed."""
+
+
+@dataclass(frozen=True, slots=True)
+class SynchronizeRequired:
+    """This device has missed something, because its queue was full or entries expired. Read the history
+    again. If both IDs are empty, any conversation may be affected. The enclosing message has no sender."""
+
+    kind: Literal["synchronize"] = field(default="synchronize", init=False, repr=False)
+    peer_id: str
+    group_id: str
+    after_revision: int
+    """Pass it to `History.all_messages` as `after`, and replace the stored entries after it."""
+
+
+@dataclass(frozen=True, slots=True)
 class UnknownEvent:
     """An event unknown to this client version. Acknowledge and ignore it."""
 
     kind: Literal["unknown"] = field(default="unknown", init=False, repr=False)
 
 
-MessageEvent = MessageEdited | MessageDeleted | MessagesRead | MembershipChanged | UnknownEvent
+MessageEvent = (
+    MessageEdited
+    | MessageDeleted
+    | MessagesRead
+    | MembershipChanged
+    | GroupUpdated
+    | SettingsChanged
+    | ConversationCleared
+    | SynchronizeRequired
+    | UnknownEvent
+)
 """The content of a message of type EVENT. Use `match`, or compare its `kind`."""
 
 
@@ -97,7 +151,9 @@ def event_of(event: message_pb2.MessageEvent) -> MessageEvent:
         case "edited":
             return MessageEdited(event.edited.message_id, event.edited.revision)
         case "deleted":
-            return MessageDeleted(event.deleted.message_id, event.deleted.revision)
+            return MessageDeleted(
+                event.deleted.message_id, event.deleted.revision, event.deleted.moderator_id
+            )
         case "read":
             return MessagesRead(event.read.through_revision)
         case "membership":
@@ -106,5 +162,14 @@ def event_of(event: message_pb2.MessageEvent) -> MessageEvent:
             return MembershipChanged(
                 change, tuple(members.user_ids), role_of(members.role), members.new_owner_id
             )
+        case "group_update":
+            return GroupUpdated(tuple(event.group_update.fields), event.group_update.title)
+        case "settings":
+            return SettingsChanged(ConversationSettings.of(event.settings))
+        case "cleared":
+            return ConversationCleared(event.cleared.through_revision)
+        case "synchronize":
+            missed = event.synchronize
+            return SynchronizeRequired(missed.peer_id, missed.group_id, missed.after_revision)
         case _:
             return UnknownEvent()

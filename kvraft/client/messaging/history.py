@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 
@@ -12,10 +12,11 @@ from kvraft.client.listing import Listing, whole_list
 from kvraft.client.messaging.message import Message
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
+from kvraft.client.users.conversation_settings import ConversationSettings, check_conversation
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import history_pb2
+from kvraft.v1 import history_pb2, message_pb2
 
 _SERVICE = "/kvraft.v1.HistoryService/"
 _CONVERSATIONS = Method(_SERVICE + "ListConversations", history_pb2.ListConversationsResponse.FromString)
@@ -26,7 +27,7 @@ _HISTORY = Method(_SERVICE + "ListHistory", history_pb2.ListHistoryResponse.From
 
 @dataclass(frozen=True, slots=True)
 class HistoryEntry:
-    """A message or membership event in a conversation."""
+    """A message or event in a conversation."""
 
     revision: int
     """The revision at which the message was accepted: its position in the conversation."""
@@ -35,7 +36,7 @@ class HistoryEntry:
     accept_time: datetime
     """When the message was accepted, in cluster time."""
     deleted: bool
-    """Whether the sender deleted the message for everyone."""
+    """Whether the message was deleted for everyone."""
 
     @classmethod
     def of(cls, entry: history_pb2.HistoryEntry) -> HistoryEntry:
@@ -61,6 +62,8 @@ class Conversation:
     unavailable: bool = False
     """In a list, whether the group's cell is unavailable. `last_entry` is then None, and `unread_count` may
     be too high."""
+    settings: ConversationSettings = field(default_factory=ConversationSettings)
+    """The user's settings for this conversation."""
 
     @classmethod
     def of(cls, message: history_pb2.Conversation) -> Conversation:
@@ -72,6 +75,7 @@ class Conversation:
             message.unread_count,
             message.read_revision,
             message.unavailable,
+            ConversationSettings.of(message.settings),
         )
 
 
@@ -129,6 +133,13 @@ class MarkReadResult:
     """The resulting read marker."""
     unread_count: int
     """The resulting number of unread messages."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClearConversationResult:
+    header: Header
+    through_revision: int
+    """The revision of the newest message that was removed (0: there was none)."""
 
 
 @checked
@@ -189,7 +200,7 @@ class History:
         """Returns one conversation with the read markers of its other participants. They are paginated like
         `conversations` if `page_size` is set. Raises NotFound (CONVERSATION_NOT_FOUND) if the user has
         no history there."""
-        _check_conversation(peer, group)
+        check_conversation(peer, group)
         level, min_revision = consistency_fields(consistency)
         request = history_pb2.GetConversationRequest(
             user_id=user_id,
@@ -238,7 +249,7 @@ class History:
         that revision. With `after`, it goes forward from that revision; `after=0` starts at the oldest
         message. In a group, a user sees only the messages sent while they were a member.
         """
-        _check_conversation(peer, group)
+        check_conversation(peer, group)
         _check_range(before, after)
         level, min_revision = consistency_fields(consistency)
         request = history_pb2.ListHistoryRequest(
@@ -267,7 +278,7 @@ class History:
         consistency: Consistency = LINEARIZABLE,
     ) -> Listing[HistoryEntry]:
         """Iterates over a conversation in the order that `messages` describes."""
-        _check_conversation(peer, group)
+        check_conversation(peer, group)
         _check_range(before, after)
         read = partial(
             self.messages,
@@ -295,7 +306,7 @@ class History:
         The user's devices other than `device_id` receive a `MessagesRead` event. So do the senders of the
         newly read messages, unless `suppress_receipt` is set. Raises NotFound (CONVERSATION_NOT_FOUND).
         """
-        _check_conversation(peer, group)
+        check_conversation(peer, group)
         request = history_pb2.MarkReadRequest(
             user_id=user_id,
             peer_id=peer or None,
@@ -307,10 +318,25 @@ class History:
         header, response = await write(self._pipeline, "mark_read", request)
         return MarkReadResult(header, response.read_revision, response.unread_count)
 
+    async def clear(
+        self, user_id: str, *, peer: str = "", group: str = "", through_revision: int = 0, device_id: str = ""
+    ) -> ClearConversationResult:
+        """Removes a conversation's messages from one user's history and queues. Other participants keep
+        theirs. Needs feature level 3.
 
-def _check_conversation(peer: str, group: str) -> None:
-    if bool(peer) == bool(group):
-        raise ValueError("name the conversation with exactly one of `peer` and `group`")
+        Pass the newest revision on screen as `through_revision` to keep a message that arrives meanwhile (0:
+        remove all). The user's devices other than `device_id` receive a `ConversationCleared` event.
+        """
+        check_conversation(peer, group)
+        request = message_pb2.ClearConversationRequest(
+            user_id=user_id,
+            peer_id=peer or None,
+            group_id=group or None,
+            through_revision=through_revision,
+            device_id=device_id,
+        )
+        header, response = await write(self._pipeline, "clear_conversation", request)
+        return ClearConversationResult(header, response.through_revision)
 
 
 def _check_range(before: int | None, after: int | None) -> None:

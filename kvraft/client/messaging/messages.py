@@ -256,9 +256,15 @@ class Messages:
         group: str = "",
         revision: int = 0,
         sender_device_id: str = "",
+        actor_id: str = "",
     ) -> DeleteMessageResult:
         """Deletes a message for everyone: removes it from the queues, leaves a placeholder in the history and
-        sends a `MessageDeleted` event. Arguments and errors are as for `edit`."""
+        sends a `MessageDeleted` event. The other arguments and the errors are as for `edit`.
+
+        `actor_id` is the user who deletes it: its sender, or an admin or owner of the group. Any other raises
+        PermissionDenied. Without it, the application can delete any message, and an end user acts as
+        themselves. Needs feature level 3.
+        """
         check_destination(to, group)
         request = message_pb2.DeleteMessageRequest(
             message_id=message_id,
@@ -267,6 +273,7 @@ class Messages:
             user_id=to or None,
             group_id=group or None,
             revision=revision,
+            actor_id=actor_id,
         )
         header, response = await write(self._pipeline, "delete_message", request)
         return DeleteMessageResult(header, response.deleted)

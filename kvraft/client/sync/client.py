@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from kvraft.client.sync.admin import SyncAdmin
     from kvraft.client.sync.auth import SyncAuth
     from kvraft.client.sync.cells import SyncCells
+    from kvraft.client.sync.changes import SyncChanges
     from kvraft.client.sync.cluster import SyncCluster
     from kvraft.client.sync.contacts import SyncContacts
     from kvraft.client.sync.groups import SyncGroups
@@ -136,6 +137,13 @@ class SyncClient:
         from kvraft.client.sync.push import SyncPush
 
         return SyncPush(self._client.push, self._thread)
+
+    @lazily
+    def changes(self) -> SyncChanges:
+        """As `Client.changes`, blocking."""
+        from kvraft.client.sync.changes import SyncChanges
+
+        return SyncChanges(self._client.changes, self._thread)
 
     @lazily
     def settings(self) -> SyncSettings:

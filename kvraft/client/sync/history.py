@@ -19,3 +19,4 @@ class SyncHistory(Blocking[History]):
     messages = blocking(History.messages)
     all_messages = blocking_stream(History.all_messages)
     mark_read = blocking(History.mark_read)
+    clear = blocking(History.clear)

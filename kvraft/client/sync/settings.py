@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kvraft.client.sync.blocking import Blocking, blocking
+from kvraft.client.sync.iterating import blocking_stream
 from kvraft.client.users.settings import Settings
 
 
@@ -13,3 +14,6 @@ class SyncSettings(Blocking[Settings]):
 
     get = blocking(Settings.get)
     update = blocking(Settings.update)
+    update_conversation = blocking(Settings.update_conversation)
+    conversations = blocking(Settings.conversations)
+    all_conversations = blocking_stream(Settings.all_conversations)

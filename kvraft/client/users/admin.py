@@ -1,4 +1,4 @@
-"""Users as a whole: export, erasure, and the search for broken laws."""
+"""User administration: export, erasure, suspension, quotas, integrity checks and the audit log."""
 
 from __future__ import annotations
 
@@ -23,6 +23,8 @@ from kvraft.client.errors import KvraftError
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
+from kvraft.client.users.keep import KEEP, Keep
+from kvraft.client.users.quotas import Quotas, QuotasResult, UpdateQuotasResult, UserStatus
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method, ResponseT
@@ -32,6 +34,8 @@ from kvraft.v1 import admin_pb2
 
 _EXPORT = Method("/kvraft.v1.AdminService/ExportUser", admin_pb2.ExportUserResponse.FromString)
 _ERASURE = Method("/kvraft.v1.AdminService/GetErasure", admin_pb2.GetErasureResponse.FromString)
+_STATUS = Method("/kvraft.v1.AdminService/GetUserStatus", admin_pb2.GetUserStatusResponse.FromString)
+_QUOTAS = Method("/kvraft.v1.AdminService/GetQuotas", admin_pb2.GetQuotasResponse.FromString)
 _CHECK = Method("/kvraft.v1.AdminService/CheckState", admin_pb2.CheckStateResponse.FromString)
 _AUDIT = Method("/kvraft.v1.AdminService/ListAuditEntries", admin_pb2.ListAuditEntriesResponse.FromString)
 
@@ -44,6 +48,15 @@ class EraseUserResult:
     erasure_id: int
     """The ID to pass to `Admin.erasure` (0: there was nothing to erase)."""
     removed_rows: int
+
+
+@dataclass(frozen=True, slots=True)
+class SuspendUserResult:
+    """The result of `Admin.suspend_user` and `Admin.unsuspend_user`."""
+
+    header: Header
+    closed_sessions: int
+    """Number of sessions that were ended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +147,10 @@ class AuditAction(StrEnum):
     DELETE_ISSUER = "delete-issuer"
     OPERATE = "operate"
     """A cluster operation or a read of all data. `subject` identifies the request."""
+    SUSPEND_USER = "suspend-user"
+    """A user was suspended, or the suspension was ended. `subject` has its end."""
+    UPDATE_QUOTAS = "update-quotas"
+    """`subject` has the new values."""
     UNKNOWN = "unknown"
     """A value unknown to this client version."""
 
@@ -157,7 +174,7 @@ class AuditEntry:
     principal: str = ""
     """The authenticated caller; empty if auth was disabled."""
     subject: str = ""
-    """The role, principal, token or issuer that was changed."""
+    """What was changed, such as a role, principal, token or issuer."""
     previous_sha256: bytes = b""
     """Hash of the previous entry; empty for the first entry."""
     sha256: bytes = b""
@@ -256,7 +273,8 @@ class StateCheck:
 
 @checked
 class Admin:
-    """`client.admin`: user export and erasure, checks and the audit log. Methods can raise KvraftError."""
+    """`client.admin`: user export, erasure and suspension, quotas, checks and the audit log. Methods can
+    raise KvraftError."""
 
     __slots__ = ("_failover", "_pipeline")
 
@@ -301,6 +319,66 @@ class Admin:
 
         addresses = self._failover.addresses
         return dict(zip(addresses, await asyncio.gather(*map(ask, addresses)), strict=True))
+
+    async def suspend_user(self, user_id: str, until: datetime, *, note: str = "") -> SuspendUserResult:
+        """Suspends a user until a timezone-aware time, replacing any earlier suspension. Needs feature
+        level 3.
+
+        Their sessions end. Their JWTs, and sessions, sends and edits in their name, raise PermissionDenied
+        (USER_SUSPENDED). Messages to them are still queued. `note` (at most 256 bytes) goes to the audit log.
+        Raises NotFound (USER_NOT_FOUND), InvalidArgument (TIME_NOT_AHEAD) or ValueError.
+        """
+        if until.tzinfo is None:
+            raise ValueError("until has no time zone")
+        request = admin_pb2.SuspendUserRequest(user_id=user_id, note=note)
+        request.end_time.FromDatetime(until)
+        header, response = await write(self._pipeline, "suspend_user", request)
+        return SuspendUserResult(header, response.closed_sessions)
+
+    async def unsuspend_user(self, user_id: str, *, note: str = "") -> SuspendUserResult:
+        """Ends a user's suspension, if they have one. Raises NotFound (USER_NOT_FOUND)."""
+        request = admin_pb2.SuspendUserRequest(user_id=user_id, note=note)
+        header, response = await write(self._pipeline, "suspend_user", request)
+        return SuspendUserResult(header, response.closed_sessions)
+
+    async def user_status(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UserStatus:
+        """Returns a user's suspension and the size of their history. Needs feature level 3. Raises NotFound
+        (USER_NOT_FOUND)."""
+        level, min_revision = consistency_fields(consistency)
+        request = admin_pb2.GetUserStatusRequest(
+            user_id=user_id, consistency=level, min_revision=min_revision
+        )
+        return UserStatus.of(await self._failover.call(_STATUS, request))
+
+    async def quotas(self) -> QuotasResult:
+        """Returns the cluster's quotas and their defaults. Needs feature level 3."""
+        response = await self._failover.call(_QUOTAS, admin_pb2.GetQuotasRequest())
+        return QuotasResult(
+            Header.of(response.header), Quotas.of(response.quotas), Quotas.of(response.defaults)
+        )
+
+    async def update_quotas(
+        self,
+        *,
+        queue_share_percent: int | Keep = KEEP,
+        user_history_bytes: int | Keep = KEEP,
+        group_history_bytes: int | Keep = KEEP,
+    ) -> UpdateQuotasResult:
+        """Changes the given quotas; 0 disables one. The share is at most 100, and a history quota at least
+        1 MiB. Setting or lowering a history quota deletes the entries that exceed it. Raises ValueError."""
+        request = admin_pb2.UpdateQuotasRequest()
+        for name, value in (
+            ("queue_share_percent", queue_share_percent),
+            ("user_history_bytes", user_history_bytes),
+            ("group_history_bytes", group_history_bytes),
+        ):
+            if value is not KEEP:
+                setattr(request.quotas, name, value)
+                request.update_mask.paths.append(name)
+        if not request.update_mask.paths:
+            raise ValueError("the update of the quotas sets no fields")
+        header, response = await write(self._pipeline, "update_quotas", request)
+        return UpdateQuotasResult(header, Quotas.of(response.quotas))
 
     def check(self, *, max_findings: int = 100) -> StateCheck:
         """Checks all user data for invariant violations, up to the given number of findings (1 to 10,000).

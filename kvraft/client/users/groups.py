@@ -13,6 +13,7 @@ from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fie
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
+from kvraft.client.users.conversation_settings import lifetime_of, set_lifetime
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.settings import Retention
 from kvraft.client.wire.failover import Failover
@@ -33,7 +34,7 @@ class GroupRole(StrEnum):
     MEMBER = "member"
     """Can send and receive messages."""
     ADMIN = "admin"
-    """Can also change the group and its membership."""
+    """Can also change the group and its membership, and delete any of its messages."""
     OWNER = "owner"
     """Can also delete the group and assign roles."""
 
@@ -66,9 +67,14 @@ class Group:
     mod_revision: int
     """The revision that last modified the group or its membership."""
     membership_events: bool = False
-    """Whether each change to the members is delivered to them as an event and stored in the history."""
+    """Whether each change to the members or the group is delivered to the members as an event."""
     history_retention: Retention = field(default_factory=Retention)
     """Retention of the group's history."""
+    admins_only: bool = False
+    """Whether only admins and owners can send and edit messages. Needs feature level 3."""
+    disappear_after_s: float | None = None
+    """How long new messages exist, from 1 s to 366 days; None if they do not disappear. Needs feature
+    level 3."""
 
     @classmethod
     def of(cls, message: group_pb2.Group) -> Group:
@@ -82,6 +88,8 @@ class Group:
             message.mod_revision,
             message.membership_events,
             Retention.of(message.history_retention),
+            message.admins_only,
+            lifetime_of(message.disappear_after),
         )
 
 
@@ -193,6 +201,8 @@ class Groups:
         data: bytes = b"",
         membership_events: bool = False,
         history_retention: Retention | None = None,
+        admins_only: bool = False,
+        disappear_after_s: float | None = None,
     ) -> GroupResult:
         """Creates a group (ID: 1 to 64 bytes) with an owner and at most 999 other members, who must all have
         registered devices. `Group` describes the other arguments. Raises AlreadyExists, NotFound
@@ -203,6 +213,8 @@ class Groups:
             member_ids=member_ids,
         )
         request.group.membership_events = membership_events
+        request.group.admins_only = admins_only
+        set_lifetime(request.group.disappear_after, disappear_after_s)
         if history_retention is not None:
             request.group.history_retention.CopyFrom(history_retention.to_message())
         header, response = await write(self._pipeline, "create_group", request)
@@ -223,6 +235,8 @@ class Groups:
         data: bytes | Keep = KEEP,
         membership_events: bool | Keep = KEEP,
         history_retention: Retention | Keep = KEEP,
+        admins_only: bool | Keep = KEEP,
+        disappear_after_s: float | Keep | None = KEEP,
         etag: str = "",
         actor_id: str = "",
     ) -> GroupResult:
@@ -241,6 +255,12 @@ class Groups:
         if history_retention is not KEEP:
             request.group.history_retention.CopyFrom(history_retention.to_message())
             request.update_mask.paths.append("history_retention")
+        if admins_only is not KEEP:
+            request.group.admins_only = admins_only
+            request.update_mask.paths.append("admins_only")
+        if disappear_after_s is not KEEP:
+            set_lifetime(request.group.disappear_after, disappear_after_s)
+            request.update_mask.paths.append("disappear_after")
         if not request.update_mask.paths:
             raise ValueError(f"the update of group {group_id!r} sets no fields")
         header, response = await write(self._pipeline, "update_group", request)

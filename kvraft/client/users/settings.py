@@ -1,22 +1,37 @@
-"""Per-user settings: history retention and presence privacy."""
+"""Per-user settings: history retention, presence privacy, and the calls for conversation settings."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
 from enum import StrEnum
+from functools import partial
 
 from kvraft.api.limits import HISTORY_AGE_MS_MAX, HISTORY_MESSAGES_MAX
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
+from kvraft.client.users.conversation_settings import (
+    ConversationSettings,
+    ConversationSettingsItem,
+    ConversationSettingsPage,
+    ConversationSettingsResult,
+    check_conversation,
+    set_lifetime,
+)
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import common_pb2, settings_pb2
+from kvraft.v1 import common_pb2, message_pb2, settings_pb2
 
 _GET = Method("/kvraft.v1.SettingsService/GetUserSettings", settings_pb2.GetUserSettingsResponse.FromString)
+_CONVERSATIONS = Method(
+    "/kvraft.v1.SettingsService/ListConversationSettings",
+    settings_pb2.ListConversationSettingsResponse.FromString,
+)
 
 
 @checked
@@ -90,8 +105,8 @@ class SettingsResult:
 
 @checked
 class Settings:
-    """`client.settings`: per-user settings. Methods raise NotFound (USER_NOT_FOUND) for an unknown user, or
-    another KvraftError."""
+    """`client.settings`: the settings of a user and of their conversations. Methods raise NotFound
+    (USER_NOT_FOUND) for an unknown user, or another KvraftError."""
 
     __slots__ = ("_failover", "_pipeline")
 
@@ -130,3 +145,72 @@ class Settings:
             raise ValueError(f"the update of the settings of {user_id!r} sets no fields")
         header, response = await write(self._pipeline, "update_user_settings", request)
         return SettingsResult(header, UserSettings.of(response.settings))
+
+    async def update_conversation(
+        self,
+        user_id: str,
+        *,
+        peer: str = "",
+        group: str = "",
+        mute_until: datetime | Keep | None = KEEP,
+        disappear_after_s: float | Keep | None = KEEP,
+        device_id: str = "",
+    ) -> ConversationSettingsResult:
+        """Changes the given settings of the conversation with either `peer` or `group`. None turns a setting
+        off. Needs feature level 3.
+
+        `mute_until` must be timezone-aware, and replaces `Contact.mute_until`. `disappear_after_s` (1 s to
+        366 days) applies to new messages of both users; for a group, use `Groups.update`. The user's devices
+        other than `device_id` receive a `SettingsChanged` event, and so do the peer's if `disappear_after_s`
+        changes. Raises ResourceExhausted (TOO_MANY_SETTINGS) above 10,000 conversations, or ValueError.
+        """
+        check_conversation(peer, group)
+        request = message_pb2.UpdateConversationSettingsRequest(
+            user_id=user_id, peer_id=peer or None, group_id=group or None, device_id=device_id
+        )
+        if mute_until is not KEEP:
+            request.update_mask.paths.append("mute_until")
+            if mute_until is not None:
+                if mute_until.tzinfo is None:
+                    raise ValueError("mute_until has no time zone")
+                request.settings.mute_until.FromDatetime(mute_until)
+        if disappear_after_s is not KEEP:
+            request.update_mask.paths.append("disappear_after")
+            set_lifetime(request.settings.disappear_after, disappear_after_s)
+        if not request.update_mask.paths:
+            raise ValueError("the update of the conversation's settings sets no fields")
+        header, response = await write(self._pipeline, "update_conversation_settings", request)
+        return ConversationSettingsResult(header, ConversationSettings.of(response.settings))
+
+    async def conversations(
+        self,
+        user_id: str,
+        *,
+        page_size: int = 50,
+        page_token: str = "",
+        consistency: Consistency = LINEARIZABLE,
+    ) -> ConversationSettingsPage:
+        """Lists the conversations for which a user has settings, with or without history. Returns up to
+        `page_size` (1 to 1,000) items; pass the result's `next_page_token` as `page_token` to continue. Needs
+        feature level 3."""
+        level, min_revision = consistency_fields(consistency)
+        request = settings_pb2.ListConversationSettingsRequest(
+            user_id=user_id,
+            page_size=page_size,
+            page_token=page_token,
+            consistency=level,
+            min_revision=min_revision,
+        )
+        response = await self._failover.call(_CONVERSATIONS, request)
+        items = tuple(
+            ConversationSettingsItem(each.peer_id, each.group_id, ConversationSettings.of(each.settings))
+            for each in response.conversations
+        )
+        return ConversationSettingsPage(Header.of(response.header), items, response.next_page_token)
+
+    def all_conversations(
+        self, user_id: str, *, consistency: Consistency = LINEARIZABLE
+    ) -> Listing[ConversationSettingsItem]:
+        """Iterates over the conversations for which a user has settings."""
+        read = partial(self.conversations, user_id, consistency=consistency)
+        return whole_list(read, lambda page: page.conversations)

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 import grpc
 from google.protobuf.message import DecodeError
 
+from kvraft.api.errors import without_operator_advice
 from kvraft.api.reasons import DOMAIN, UNREAD, Applied, Reason
 from kvraft.client.errors import (
     Aborted,
@@ -189,7 +190,8 @@ def _error(
     known = Reason.__members__.get(reason)
     message = f"{call} at {endpoint} failed: {text.rstrip('.') or code.name} [{reason}].{outcome}"
     if known is not None and known.applied == "no" and known.advice and known.advice not in text:
-        message += f" {known.advice[0].upper()}{known.advice[1:]}."
+        # A node includes advice for operators itself, unless the caller is an end user.
+        message += without_operator_advice(f" {known.advice[0].upper()}{known.advice[1:]}.")
 
     if applied == "unknown" and known is not None and known.applied == "no":
         return OutcomeUnknown(message, reason=reason)  # a refusal that ended a stream with writes in flight

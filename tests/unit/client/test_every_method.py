@@ -146,6 +146,10 @@ def required(method: Callable[..., Any]) -> dict[str, Any]:
         needed["peer"] = "bob"
     if method.__qualname__ == "Settings.update":
         needed["presence_visibility"] = "nobody"
+    if method.__qualname__ == "Settings.update_conversation":
+        needed["mute_until"] = None
+    if method.__qualname__ == "Admin.update_quotas":
+        needed["queue_share_percent"] = 5
     if method.__qualname__ == "Groups.update":
         needed["title"] = "k"
     return needed

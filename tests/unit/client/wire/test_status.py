@@ -8,6 +8,8 @@ from google.protobuf import any_pb2, duration_pb2
 from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2
 
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.client import (
     DeadlineExceeded,
     FieldViolation,
@@ -230,11 +232,18 @@ def test_a_field_is_named_as_in_the_callers_own_request(call: str, field: str, e
     assert failure.violations == (FieldViolation(expected, "is wrong"),)
 
 
+@pytest.mark.parametrize("reason", [Reason.NO_LEADER, Reason.FORBIDDEN, Reason.FEATURE_LEVEL])
+def test_only_the_node_advises_to_run_kvctl(reason: Reason) -> None:
+    for text, is_advised in ((str(RequestError.of(reason)), True), ("as an end user sees it", False)):
+        refused = detailed(Code[reason.code], info(reason.name), text=text)
+        assert ("kvctl" in str(error(refused, writes=True))) == is_advised
+
+
 def test_the_message_says_what_happened_whether_it_was_applied_and_what_to_do() -> None:
-    refused = detailed(Code.UNAVAILABLE, info("NO_LEADER"), text="this node knows no leader")
+    refused = detailed(Code.RESOURCE_EXHAUSTED, info("TOO_MANY_BLOCKED"), text="the list is full")
     assert str(error(refused, writes=True)) == (
-        "Put at 127.0.0.1:7001 failed: this node knows no leader [NO_LEADER]. It was not applied. "
-        "Retry, and if the error persists check for quorum loss with `kvctl status`."
+        "Put at 127.0.0.1:7001 failed: the list is full [TOO_MANY_BLOCKED]. It was not applied. "
+        "Unblock some first."
     )
     assert str(error(bare(Code.UNAVAILABLE, "Socket closed"), writes=True)) == (
         "Put at 127.0.0.1:7001 failed: Socket closed [CONNECTION_LOST]. "

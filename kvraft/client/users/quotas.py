@@ -1,0 +1,63 @@
+"""The cluster's quotas, and a user's standing against them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from kvraft.client.results import Header
+from kvraft.v1 import admin_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class Quotas:
+    """The cluster's limits on what users can store for one another. 0 means that a limit is disabled."""
+
+    queue_share_percent: int
+    """The part of a queue that one sender or group can use, as a percentage of the room that all others
+    leave."""
+    user_history_bytes: int
+    """Bytes of direct history per user."""
+    group_history_bytes: int
+    """Bytes of history per group."""
+
+    @classmethod
+    def of(cls, message: admin_pb2.Quotas) -> Quotas:
+        return cls(message.queue_share_percent, message.user_history_bytes, message.group_history_bytes)
+
+
+@dataclass(frozen=True, slots=True)
+class QuotasResult:
+    header: Header
+    quotas: Quotas
+    """The quotas in effect."""
+    defaults: Quotas
+    """The quotas of a new cluster. An upgraded cluster has none until they are set."""
+
+
+@dataclass(frozen=True, slots=True)
+class UpdateQuotasResult:
+    header: Header
+    quotas: Quotas
+    """The resulting quotas."""
+
+
+@dataclass(frozen=True, slots=True)
+class UserStatus:
+    header: Header
+    suspension_end_time: datetime | None
+    """When the user's suspension ends; None if they are not suspended."""
+    history_bytes: int
+    """Size of the user's direct history, as `Quotas.user_history_bytes` counts it."""
+    quotas: Quotas
+    """The quotas in effect."""
+
+    @classmethod
+    def of(cls, response: admin_pb2.GetUserStatusResponse) -> UserStatus:
+        is_suspended = response.HasField("suspension_end_time")
+        return cls(
+            Header.of(response.header),
+            response.suspension_end_time.ToDatetime(UTC) if is_suspended else None,
+            response.history_bytes,
+            Quotas.of(response.quotas),
+        )
