@@ -21,6 +21,7 @@ ALIASES: dict[Words, Words] = {
     ("snapshot", "status"): ("backup", "show"),
     ("lease", "keepalive"): ("lease", "keep-alive"),
     ("lease", "timetolive"): ("lease", "ttl"),
+    ("quota", "get"): ("quota", "show"),
     ("msg", "recv"): ("msg", "receive"),
 }
 SAME_IN_GROUPS = {"ls": "list", "remove": "rm", "delete": "rm", "create": "add"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING
 
+from kvctl.conversations import settings_text
 from kvctl.encoding import to_cell
 
 if TYPE_CHECKING:
@@ -18,18 +19,17 @@ def line(accept_time: datetime, message: Message, *, hexadecimal: bool) -> str:
 
 
 def said(message: Message, text: str) -> str:
-    """Returns the text after its sender and group. A membership event may have no sender."""
+    """Returns the text after its sender and group. An event may have no sender."""
     where = f" in {message.group_id}" if message.group_id else ""
     return f"{message.sender_id or '-'}{where}: {text}"
 
 
 def content(message: Message, *, hexadecimal: bool) -> str:
     """Returns what it says, on one line."""
-    from kvraft.client import ContentType, Receipt
+    from kvraft.client import ContentType
 
     text = to_cell(message.payload, hexadecimal=hexadecimal)
-    if message.content_type is ContentType.RECEIPT:
-        receipt = Receipt.of(message.payload)
+    if (receipt := message.receipt) is not None:
         read = ", ".join(receipt.message_ids)
         return f"<receipt: {receipt.user_id}/{receipt.device_id} has {read}>"
     if message.event is not None:
@@ -43,17 +43,27 @@ def content(message: Message, *, hexadecimal: bool) -> str:
 
 
 def _event(event: MessageEvent) -> str:
-    from kvraft.client import MembershipChanged, MessageDeleted, MessageEdited, MessagesRead
-
-    match event:
-        case MessageEdited() | MessageDeleted():
-            return f"{event.kind} {to_cell(event.message_id)}"
-        case MessagesRead():
-            return f"read through revision {event.through_revision}"
-        case MembershipChanged():
+    match event.kind:
+        case "edited":
+            text = f"edited {to_cell(event.message_id)}"
+        case "deleted":
+            moderator = f" by {to_cell(event.moderator_id)}" if event.moderator_id else ""
+            text = f"deleted {to_cell(event.message_id)}{moderator}"
+        case "read" | "cleared":
+            text = f"{event.kind} through revision {event.through_revision}"
+        case "group_update":
+            title = f"; the title is {to_cell(event.title)}" if event.title else ""
+            text = f"group updated: {', '.join(event.fields)}{title}"
+        case "settings":
+            text = f"settings: {settings_text(event.settings) or 'default'}"
+        case "synchronize":
+            scope = to_cell(event.peer_id or event.group_id) or "all conversations"
+            text = f"synchronize {scope} after revision {event.after_revision}"
+        case "membership":
             users = f" {', '.join(event.user_ids)}" if event.user_ids else ""
             role = f" to {event.role}" if event.role else ""
             owner = f"; {event.new_owner_id} is the new owner" if event.new_owner_id else ""
-            return f"membership: {event.change}{users}{role}{owner}"
+            text = f"membership: {event.change}{users}{role}{owner}"
         case _:
-            return "unknown event"
+            text = "unknown event"
+    return text

@@ -167,6 +167,8 @@ def test_groups_as_json(run: Run) -> None:
         "mod_revision": revision,
         "membership_events": False,
         "history_retention": {"max_age_s": None, "max_messages": None},
+        "admins_only": False,
+        "disappear_after_s": None,
     }
     assert created["group"] == group
     shown = json.loads(run("group", "show", "g", "-o", "json").stdout)

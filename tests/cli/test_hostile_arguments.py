@@ -14,6 +14,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.parameters import Seconds
 from kvctl.root import kvctl
 from kvctl.settings import global_options
+from kvctl.units import SIZE, TIME, Duration
 from tests.cli.command_tree import Words, commands, named
 from tests.fakes.kv_server import dead_endpoint
 
@@ -32,13 +33,16 @@ HOSTILE_NUMBERS = [
     "\u0661",
 ]
 HOSTILE_SECONDS = [*HOSTILE_NUMBERS, "-inf", "1e308", "1e-320", "1e999"]
+HOSTILE_TIMES = ["", "\udcf6", "2030-01-31", "0001-01-01T00:00+14:00", "9999-12-31T23:59-14:00"]
 ENDS = {"completion": "bash"}
 """What arguments of commands are, where a word would not do."""
 
 
 def hostile(parameter: click.Parameter) -> list[str]:
-    if isinstance(parameter.type, Seconds):
+    if isinstance(parameter.type, Seconds | Duration) or parameter.type is SIZE:
         return HOSTILE_SECONDS
+    if parameter.type is TIME:
+        return HOSTILE_TIMES
     if isinstance(parameter.type, click.types.IntRange):
         return HOSTILE_NUMBERS
     return HOSTILE_TEXT
@@ -46,7 +50,7 @@ def hostile(parameter: click.Parameter) -> list[str]:
 
 def harmless(parameter: click.Parameter, path: Words) -> list[str]:
     """A value that may be given."""
-    if isinstance(parameter.type, click.types.IntRange | Seconds):
+    if isinstance(parameter.type, click.types.IntRange | Seconds | Duration):
         value = "5"
     elif isinstance(parameter.type, click.Choice):
         value = str(parameter.type.choices[0])

@@ -16,11 +16,14 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.machine import features
 from tests.cli.command_tree import commands, named
 from tests.cli.served import run_at, serving
 from tests.fakes.cell_service import fake_cells
 
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
+AT_LATEST_LEVEL = {"changes", "moderation"}
+"""The other scripts start at feature level 1."""
 BACKUP = "tests/cluster/test_backup.py restores one"
 CHANCE = "a token is made by chance: tests/cluster/test_auth.py"
 MEDIA = "needs a media store: tests/cluster/test_client_streams.py"
@@ -45,6 +48,7 @@ WITHOUT_SCRIPT = {
     **{f"media {each}": MEDIA for each in ("adopt", "delete", "download", "info", "list", "upload")},
     "msg import": "says how long it took",
     "msg receive": "needs a leader that delivers",
+    **{f"settings {each}": "tests/cluster" for each in ("disappear", "list", "mute", "unmute")},
     "session watch": "goes on",
     "diagnose": "writes what is measured",
     "top": "measures",
@@ -86,6 +90,9 @@ def _cluster(script: Path, directory: Path) -> Iterator[str]:
             yield cells.endpoints
     else:
         with serving() as served:
+            if script.stem in AT_LATEST_LEVEL:
+                served.node.node.told.feature_level = features.LATEST
+                served.node.node.lead()
             yield served.node.endpoints
 
 

@@ -15,6 +15,7 @@ from kvctl.output import Columns, Table, show, show_each
 from kvctl.parameters import BYTES, REVISION
 from kvctl.reading import consistency_option
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.units import TIME
 
 if TYPE_CHECKING:
     from kvraft.client import BlockedUser, Consistency, Contact
@@ -46,20 +47,6 @@ _BLOCKED: Columns[BlockedUser] = {
 }
 
 
-def _time(_context: click.Context, _option: click.Parameter, text: str | None) -> datetime | None:
-    if text is None:
-        return None
-    try:
-        time = datetime.fromisoformat(text)
-    except ValueError:
-        raise click.BadParameter(
-            f"{text!r} is not a valid time; use the format 2030-01-31T12:00:00Z"
-        ) from None
-    if time.tzinfo is None:
-        raise click.BadParameter(f"{text!r} has no time zone; write {text}Z for UTC")
-    return time
-
-
 @click.group(cls=CommandGroup)
 def contact() -> None:
     """Manage a user's contacts and block list.
@@ -82,7 +69,7 @@ def contact() -> None:
 @click.option("--favorite/--no-favorite", default=None, help="Mark or unmark the contact as a favorite.")
 @click.option(
     "--mute-until",
-    callback=_time,
+    type=TIME,
     metavar="TIME",
     help="Mute the contact until this time, such as 2030-01-31T12:00:00Z.",
 )

@@ -15,6 +15,7 @@ from kvctl.parameters import BYTES
 from kvctl.reading import consistency_option
 from kvctl.retention import RetentionChange, describe, retention_options
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.units import LIFETIME, duration_text
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, GroupMember, UserGroup
@@ -33,7 +34,19 @@ _GROUPS: Columns[UserGroup] = {
 _EVENTS = click.option(
     "--membership-events/--no-membership-events",
     default=None,
-    help="Deliver each change to the members as an event, and store it in the history (new groups: off).",
+    help="Deliver each change to the members or the group as an event (new groups: off).",
+)
+_ADMINS_ONLY = click.option(
+    "--admins-only/--no-admins-only",
+    default=None,
+    help="Let only admins and owners send and edit messages (new groups: off).",
+)
+_DISAPPEAR = click.option(
+    "--disappear-after",
+    "lifetime_s",
+    type=LIFETIME,
+    metavar="DURATION",
+    help="Delete new messages everywhere after this time, such as 12h or 7d, or 'off' (new groups: off).",
 )
 
 
@@ -70,6 +83,8 @@ def group() -> None:
     "--data", type=BYTES, default="", metavar="DATA", help="Opaque application data to store with the group."
 )
 @_EVENTS
+@_ADMINS_ONLY
+@_DISAPPEAR
 @retention_options
 @pass_settings
 def create(
@@ -81,6 +96,8 @@ def create(
     title: str,
     data: str,
     membership_events: bool | None,
+    admins_only: bool | None,
+    lifetime_s: float | None,
     retention: RetentionChange | None,
 ) -> None:
     """Create a group.
@@ -101,6 +118,8 @@ def create(
             data=from_typed(data, hexadecimal=settings.hex),
             membership_events=bool(membership_events),
             history_retention=None if retention is None else retention.applied_to(Retention),
+            admins_only=bool(admins_only),
+            disappear_after_s=lifetime_s or None,
         )
     show(settings, created, f"{created.group.member_count} members")
 
@@ -111,6 +130,8 @@ def create(
 @click.option("--data", type=BYTES, metavar="DATA", help="Opaque application data to store with the group.")
 @click.option("--etag", default="", metavar="ETAG", help="Update only if the group has this etag.")
 @_EVENTS
+@_ADMINS_ONLY
+@_DISAPPEAR
 @retention_options
 @_actor_option
 @pass_settings
@@ -122,6 +143,8 @@ def set_(
     data: str | None,
     etag: str,
     membership_events: bool | None,
+    admins_only: bool | None,
+    lifetime_s: float | None,
     retention: RetentionChange | None,
     actor_id: str,
 ) -> None:
@@ -132,10 +155,11 @@ def set_(
     \b
     kvctl group set family --title "The family"
     kvctl group set family --membership-events --history-max-messages 10000
+    kvctl group set family --disappear-after 7d
     """
     from kvraft.client import KEEP
 
-    if title is None and data is None and membership_events is None and retention is None:
+    if all(each is None for each in (title, data, membership_events, admins_only, lifetime_s, retention)):
         raise click.UsageError("nothing to update; specify --title, --data or a setting")
     with connect(settings) as client:
         limits = retention and retention.applied_to(
@@ -147,6 +171,8 @@ def set_(
             data=KEEP if data is None else from_typed(data, hexadecimal=settings.hex),
             membership_events=KEEP if membership_events is None else membership_events,
             history_retention=limits or KEEP,
+            admins_only=KEEP if admins_only is None else admins_only,
+            disappear_after_s=KEEP if lifetime_s is None else lifetime_s or None,
             etag=etag,
             actor_id=actor_id,
         )
@@ -168,7 +194,7 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
     with connect(settings) as client:
         found = client.groups.get(group_id, consistency=consistency)
         members = list(client.groups.all_members(group_id, consistency=consistency))
-    limits = found.group.history_retention
+    limits, lifetime_s = found.group.history_retention, found.group.disappear_after_s
     show(
         settings,
         {"header": found.header, "group": found.group, "members": members},
@@ -176,6 +202,8 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
         f"data     {to_cell(found.group.data, hexadecimal=settings.hex)}",
         f"created  {found.group.create_time.isoformat()}",
         *(["events   on"] if found.group.membership_events else []),
+        *(["senders  admins only"] if found.group.admins_only else []),
+        *([f"messages disappear after {duration_text(lifetime_s)}"] if lifetime_s else []),
         *([f"history  {describe(limits)}"] if limits.max_age_s or limits.max_messages else []),
         f"etag     {found.group.etag}",
         Table(_MEMBERS, members),

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial, wraps
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from kvctl.connection import connect
+from kvctl.conversations import conversation_arguments, device_option, settings_text
 from kvctl.encoding import to_cell
 from kvctl.groups import CommandGroup
 from kvctl.messages import content, said
@@ -28,26 +29,9 @@ _MARKERS: Columns[ReadMarker] = {
 }
 
 
-def _conversation_arguments(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds USER, PEER and --group. The command receives them as the library's arguments, `conversation`."""
-
-    @wraps(command)
-    def with_conversation(*arguments: Any, user_id: str, peer_id: str, group: bool, **options: Any) -> None:
-        if not peer_id:
-            raise click.UsageError("PEER is empty: specify a user, or a group with --group")
-        conversation = {"user_id": user_id, "group" if group else "peer": peer_id}
-        command(*arguments, conversation=conversation, **options)
-
-    click.option("--group", is_flag=True, help="Treat PEER as a group ID instead of a user ID.")(
-        with_conversation
-    )
-    click.argument("peer_id", metavar="PEER")(with_conversation)
-    return click.argument("user_id", metavar="USER")(with_conversation)
-
-
 @click.group(cls=CommandGroup)
 def history() -> None:
-    """Read conversations and mark them as read.
+    """Read and clear conversations, and move read markers.
 
     The history holds the messages sent with --keep-history, independently of the device queues. A message's
     position in its conversation is its revision.
@@ -84,7 +68,7 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 
 
 @history.command("show", cls=Command)
-@_conversation_arguments
+@conversation_arguments
 @click.option("--before", type=POSITIVE, metavar="REVISION", help="Print the messages before this revision.")
 @click.option(
     "--after",
@@ -135,7 +119,7 @@ def show_(
 
 
 @history.command(cls=Command)
-@_conversation_arguments
+@conversation_arguments
 @consistency_option
 @pass_settings
 def status(settings: Settings, *, conversation: dict[str, Any], consistency: Consistency) -> None:
@@ -156,12 +140,13 @@ def status(settings: Settings, *, conversation: dict[str, Any], consistency: Con
         f"unread        {found.conversation.unread_count}",
         f"read through  {found.conversation.read_revision}",
         f"last message  {last.revision if last else 0}",
+        *([f"settings      {text}"] if (text := settings_text(found.conversation.settings)) else []),
         *([Table(_MARKERS, found.read_markers)] if found.read_markers else []),
     )
 
 
 @history.command("mark-read", cls=Command)
-@_conversation_arguments
+@conversation_arguments
 @click.option(
     "--through",
     "through_revision",
@@ -169,9 +154,7 @@ def status(settings: Settings, *, conversation: dict[str, Any], consistency: Con
     metavar="REVISION",
     help="Mark the messages up to and including this revision (default: all).",
 )
-@click.option(
-    "--device", "device_id", default="", metavar="DEVICE", help="The reader's device, which gets no event."
-)
+@device_option
 @click.option("--no-receipt", is_flag=True, help="Send no read receipt to other users.")
 @pass_settings
 def mark_read(
@@ -202,6 +185,36 @@ def mark_read(
             suppress_receipt=no_receipt,
         )
     show(settings, marked, f"read through {marked.read_revision}; {marked.unread_count} unread")
+
+
+@history.command(cls=Command)
+@conversation_arguments
+@click.option(
+    "--through",
+    "through_revision",
+    type=POSITIVE,
+    metavar="REVISION",
+    help="Remove the messages up to and including this revision (default: all).",
+)
+@device_option
+@pass_settings
+def clear(
+    settings: Settings, *, conversation: dict[str, Any], through_revision: int | None, device_id: str
+) -> None:
+    """Clear a conversation for one user.
+
+    Removes its messages from the history and the queues of USER, whose devices receive an event. The other
+    participants keep their copies.
+
+    \b
+    kvctl history clear bob alice
+    """
+    with connect(settings) as client:
+        result = client.history.clear(
+            **conversation, through_revision=through_revision or 0, device_id=device_id
+        )
+    through = result.through_revision
+    show(settings, result, f"cleared through {through}" if through else "there was nothing to clear")
 
 
 def _entries(read: Callable[..., HistoryPage], count: int) -> Iterator[HistoryEntry]:

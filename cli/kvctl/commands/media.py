@@ -27,6 +27,7 @@ _COLUMNS: Columns[MediaFile] = {
     "MESSAGES": lambda each: each.references,
     "CREATED": lambda each: each.create_time,
     "EXPIRES": lambda each: each.expire_time or "never",
+    "NAME": lambda each: to_cell(each.file_name),
 }
 _VIEWER = click.option(
     "--viewer",
@@ -63,6 +64,9 @@ def media() -> None:
     default="",
     metavar="ID",
     help="Media ID; retries with the same ID are deduplicated (default: generated).",
+)
+@click.option(
+    "--name", "file_name", default="", metavar="NAME", help="Name under which readers save the file."
 )
 @click.option(
     "--ttl",
@@ -148,6 +152,7 @@ def info(settings: Settings, *, uri: str, viewer_id: str, consistency: Consisten
         settings,
         found,
         f"owner     {to_cell(file.user_id)}",
+        *([f"name      {to_cell(file.file_name)}"] if file.file_name else []),
         f"type      {to_cell(file.ref.mime_type)}",
         f"bytes     {file.ref.size_bytes}",
         f"sha256    {file.ref.sha256.hex()}",

@@ -214,12 +214,20 @@ def edit(
 @_GROUP
 @_REVISION
 @_DEVICE
+@click.option(
+    "--as",
+    "actor_id",
+    default="",
+    metavar="ACTOR",
+    help="Act as this user: the sender, or an admin or owner of the group (default: as the application).",
+)
 @pass_settings
 def delete(settings: Settings, /, *, destination: str, group: bool, **options: Any) -> None:
     """Delete a sent message for everyone.
 
     Removes the message from every queue, leaves a placeholder in the history, and sends an event to each
-    device of the participants. Exits with code 1 if SENDER has no such message.
+    device of the participants. SENDER need not be a member of the group any more. Exits with code 1 if SENDER
+    has no such message, or 9 if the actor lacks permission.
 
     \b
     kvctl msg send alice bob "wrong chat" --id m8

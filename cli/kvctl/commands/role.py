@@ -27,8 +27,8 @@ def role() -> None:
 
     A grant is ACCESS:keys:PREFIX, ACCESS:users:PREFIX (all data of users and groups whose IDs start with
     PREFIX) or ACCESS:RESOURCE. ACCESS is read, write or admin; each level includes the previous ones.
-    RESOURCE is cluster, auth (access control), all-data (backups) or push-feed (push workers). Anything not
-    granted is denied.
+    RESOURCE is cluster, auth (access control), all-data (backups), push-feed (push workers) or change-feed
+    (the messages of all users). Anything not granted is denied.
 
     \b
     kvctl role set chat write:users: read:keys:config/

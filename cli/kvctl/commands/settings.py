@@ -2,28 +2,39 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from datetime import datetime
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kvctl.connection import connect
+from kvctl.conversations import INDEFINITELY, conversation_arguments, device_option, settings_text
+from kvctl.encoding import to_cell
 from kvctl.groups import CommandGroup
-from kvctl.output import show
+from kvctl.output import Columns, show, show_each
 from kvctl.reading import consistency_option
 from kvctl.retention import RetentionChange, describe, retention_options
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.units import LIFETIME, end_options
 
 if TYPE_CHECKING:
-    from kvraft.client import Consistency, SettingsResult
+    from kvraft.client import Consistency, ConversationSettingsItem, SettingsResult
+
+_CONVERSATIONS: Columns[ConversationSettingsItem] = {
+    "PEER": lambda each: to_cell(each.peer_id),
+    "GROUP": lambda each: to_cell(each.group_id),
+    "SETTINGS": lambda each: settings_text(each.settings),
+}
 
 
 @click.group("settings", cls=CommandGroup)
 def user_settings() -> None:
-    """Manage a user's history and privacy settings.
+    """Manage a user's settings and mute conversations.
 
     \b
     kvctl settings set alice --presence contacts
     kvctl settings show alice
+    kvctl settings mute alice bob --for 8h
     """
 
 
@@ -78,6 +89,80 @@ def set_(
             presence_visibility=KEEP if presence is None else PresenceVisibility(presence),
         )
     _show(settings, updated)
+
+
+@user_settings.command(cls=Command)
+@conversation_arguments
+@end_options
+@device_option
+@pass_settings
+def mute(settings: Settings, *, conversation: dict[str, Any], until: datetime | None, device_id: str) -> None:
+    """Mute a conversation for one user.
+
+    Its messages are still delivered and count as unread, but cause no push alert. Without --until or --for,
+    it stays muted until 'kvctl settings unmute'.
+
+    \b
+    kvctl settings mute bob alice --for 8h
+    """
+    _update(settings, **conversation, mute_until=until or INDEFINITELY, device_id=device_id)
+
+
+@user_settings.command(cls=Command)
+@conversation_arguments
+@device_option
+@pass_settings
+def unmute(settings: Settings, *, conversation: dict[str, Any], device_id: str) -> None:
+    """Unmute a conversation for one user.
+
+    \b
+    kvctl settings unmute bob alice
+    """
+    _update(settings, **conversation, mute_until=None, device_id=device_id)
+
+
+@user_settings.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@click.argument("peer", metavar="PEER")
+@click.argument("lifetime_s", metavar="DURATION", type=LIFETIME)
+@device_option
+@pass_settings
+def disappear(settings: Settings, *, user_id: str, peer: str, lifetime_s: float, device_id: str) -> None:
+    """Make the messages between two users disappear.
+
+    New messages in both directions are deleted everywhere after DURATION, such as 30s, 12h or 7d. The value
+    'off' turns this off. For a group, use 'kvctl group set --disappear-after'.
+
+    \b
+    kvctl settings disappear bob alice 7d
+    kvctl settings disappear bob alice off
+    """
+    if not peer:
+        raise click.UsageError("PEER is empty: specify a user")
+    _update(settings, user_id=user_id, peer=peer, disappear_after_s=lifetime_s or None, device_id=device_id)
+
+
+@user_settings.command("list", cls=Command)
+@click.argument("user_id", metavar="USER")
+@consistency_option
+@pass_settings
+def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+    """List a user's muted and disappearing conversations.
+
+    'kvctl contact list' shows the contacts that were muted with 'kvctl contact set'.
+
+    \b
+    kvctl settings list bob
+    """
+    with connect(settings) as client:
+        found = list(client.settings.all_conversations(user_id, consistency=consistency))
+    show_each(settings, found, _CONVERSATIONS)
+
+
+def _update(settings: Settings, /, **arguments: Any) -> None:
+    with connect(settings) as client:
+        updated = client.settings.update_conversation(**arguments)
+    show(settings, updated, settings_text(updated.settings) or "default settings")
 
 
 def _show(settings: Settings, result: SettingsResult) -> None:

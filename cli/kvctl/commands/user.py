@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -21,11 +22,13 @@ from kvctl.groups import CommandGroup
 from kvctl.objects import fields_of
 from kvctl.output import Columns, Table, print_note, show, to_document
 from kvctl.parameters import FILE, POSITIVE
+from kvctl.reading import consistency_option
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.units import end_options, size_text, time_text
 from kvraft.api.shards import shard_of
 
 if TYPE_CHECKING:
-    from kvraft.client import Erasure, KvraftError, SyncClient
+    from kvraft.client import Consistency, Erasure, KvraftError, SyncClient
 
 POLL_S = 1.0
 _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
@@ -44,12 +47,73 @@ _NOTE = click.option(
 
 @click.group(cls=CommandGroup, lazily={"audit": "audit.user_audit"})
 def user() -> None:
-    """Export or erase all data of a user.
+    """Suspend users, and export or erase their data.
 
     \b
+    kvctl user status alice
     kvctl user export alice -f alice.jsonl --note "request 17"
     kvctl user erase alice --note "request 18"
     """
+
+
+@user.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@consistency_option
+@pass_settings
+def status(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+    """Show a user's suspension and history usage.
+
+    Exits with code 1 if the user does not exist.
+
+    \b
+    kvctl user status alice
+    """
+    with connect(settings) as client:
+        found = client.admin.user_status(user_id, consistency=consistency)
+    end, limit = found.suspension_end_time, found.quotas.user_history_bytes
+    show(
+        settings,
+        found,
+        f"suspended  {f'until {time_text(end)}' if end else 'no'}",
+        f"history    {size_text(found.history_bytes)} {f'of {size_text(limit)}' if limit else '(no quota)'}",
+    )
+
+
+@user.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@end_options
+@_NOTE
+@pass_settings
+def suspend(settings: Settings, *, user_id: str, until: datetime | None, note: str) -> None:
+    """Suspend a user until a time.
+
+    Ends the user's sessions, and refuses their tokens and any send or edit in their name. Messages to them
+    are still queued. Replaces an earlier suspension. Exits with code 1 if the user does not exist.
+
+    \b
+    kvctl user suspend eve --for 7d --note "spam, report 21"
+    """
+    if until is None:
+        raise click.UsageError("specify --until or --for")
+    with connect(settings) as client:
+        result = client.admin.suspend_user(user_id, until, note=note)
+    answer = {**fields_of(result), "suspension_end_time": until}
+    show(settings, answer, f"suspended until {time_text(until)}; sessions closed: {result.closed_sessions}")
+
+
+@user.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@_NOTE
+@pass_settings
+def unsuspend(settings: Settings, *, user_id: str, note: str) -> None:
+    """End a user's suspension, if they have one.
+
+    \b
+    kvctl user unsuspend eve --note "appeal 4"
+    """
+    with connect(settings) as client:
+        result = client.admin.unsuspend_user(user_id, note=note)
+    show(settings, result, "not suspended", without=("closed_sessions",))
 
 
 @user.command(cls=Command)

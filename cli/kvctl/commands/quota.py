@@ -1,0 +1,135 @@
+"""kvctl quota"""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+import click
+
+from kvctl.connection import connect
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure
+from kvctl.groups import CommandGroup
+from kvctl.output import Columns, Table, show
+from kvctl.settings import Command, Settings, pass_settings
+from kvctl.units import SIZE, size_text
+from kvraft.api.limits import HISTORY_QUOTA_BYTES_MIN
+
+if TYPE_CHECKING:
+    from kvraft.client import Quotas
+
+_NAMES = {
+    "queue_share_percent": "queue-share",
+    "user_history_bytes": "user-history",
+    "group_history_bytes": "group-history",
+}
+"""The option that sets each field of `Quotas`."""
+
+
+@click.group(cls=CommandGroup)
+def quota() -> None:
+    """Manage the quotas on queues and history.
+
+    Quotas limit what users can store for one another. A new cluster has the defaults; one that was upgraded
+    from feature level 2 has none until you set them.
+
+    \b
+    kvctl quota show
+    kvctl quota set --user-history 256MiB
+    """
+
+
+@quota.command("show", cls=Command)
+@pass_settings
+def show_(settings: Settings) -> None:
+    """Show the cluster's quotas and their defaults.
+
+    \b
+    kvctl quota show
+    """
+    with connect(settings) as client:
+        found = client.admin.quotas()
+    show(settings, found, _table(found.quotas, found.defaults))
+
+
+def _history_size(_context: click.Context, _option: click.Parameter, size: int | None) -> int | None:
+    if size and size < HISTORY_QUOTA_BYTES_MIN:
+        raise click.BadParameter(f"must be 0 or at least {size_text(HISTORY_QUOTA_BYTES_MIN)}.")
+    return size
+
+
+@quota.command("set", cls=Command)
+@click.option(
+    "--queue-share",
+    "queue_share_percent",
+    type=click.IntRange(0, 100),
+    metavar="PERCENT",
+    help="Part of a queue that one sender or group can use, of the room that all others leave (0: no limit).",
+)
+@click.option(
+    "--user-history",
+    "user_history_bytes",
+    type=SIZE,
+    callback=_history_size,
+    metavar="SIZE",
+    help="Direct history per user, such as 64MiB (0: no limit).",
+)
+@click.option(
+    "--group-history",
+    "group_history_bytes",
+    type=SIZE,
+    callback=_history_size,
+    metavar="SIZE",
+    help="History per group, such as 64MiB (0: no limit).",
+)
+@click.option("--defaults", is_flag=True, help="Set the omitted quotas to their defaults.")
+@click.option("--yes", is_flag=True, help="Lower a history quota without asking for confirmation.")
+@pass_settings
+def set_(settings: Settings, /, *, defaults: bool, yes: bool, **options: int | None) -> None:
+    """Change the cluster's quotas.
+
+    Omitted quotas are unchanged, unless --defaults is given. Enabling or lowering a history quota
+    permanently deletes the entries that exceed it, so it requires confirmation.
+
+    \b
+    kvctl quota set --defaults --yes
+    kvctl quota set --queue-share 10 --group-history 1GiB
+    """
+    changes = {name: value for name, value in options.items() if value is not None}
+    if not changes and not defaults:
+        raise click.UsageError("nothing to update; specify a quota or --defaults")
+    with connect(settings) as client:
+        found = client.admin.quotas()
+        if defaults:
+            changes = asdict(found.defaults) | changes
+        if not yes:
+            _confirm(found.quotas, changes)
+        updated = client.admin.update_quotas(**changes)
+    show(settings, updated, _table(updated.quotas, found.defaults))
+
+
+def _confirm(current: Quotas, changes: dict[str, int]) -> None:
+    """Asks before a change that can delete history. Raises Failure."""
+    lowered = [
+        f"{size_text(size)} per {name.partition('_')[0]}"
+        for name, size in changes.items()
+        if name.endswith("_bytes") and size and not 0 < getattr(current, name) <= size
+    ]
+    if lowered and not click.confirm(f"Delete the history that exceeds {' or '.join(lowered)}?", err=True):
+        raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
+
+
+def _table(quotas: Quotas, defaults: Quotas) -> Table[str]:
+    columns: Columns[str] = {
+        "QUOTA": _NAMES.get,
+        "LIMIT": lambda name: _limit(quotas, name),
+        "DEFAULT": lambda name: _limit(defaults, name),
+    }
+    return Table(columns, _NAMES)
+
+
+def _limit(quotas: Quotas, name: str) -> str:
+    if not (value := getattr(quotas, name)):
+        return "none"
+    return size_text(value) if name.endswith("_bytes") else f"{value}%"

@@ -1,0 +1,110 @@
+"""kvctl: suspension, quotas, moderation and conversation settings, against the real services."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from kvraft.machine import features
+from tests.cli.served import Served, serving
+
+Run = Callable[..., str]
+
+
+@pytest.fixture
+def served() -> Iterator[Served]:
+    with serving() as served:
+        served.node.node.told.feature_level = features.LATEST
+        served.node.node.lead()
+        with served.client() as client:
+            for user_id in ("ann", "bob", "eve"):
+                client.sessions.register_device(user_id, "phone")
+            client.groups.create("team", "ann", member_ids=["bob", "eve"])
+        yield served
+
+
+@pytest.fixture
+def run(served: Served) -> Run:
+    """Runs a command line, checks its exit code, and returns its output with single spaces."""
+
+    def run(line: str, code: int = 0, stdin: bytes | None = None) -> str:
+        result = served.run(*line.split(), stdin=stdin)
+        assert result.exit_code == code, result.output
+        lines = (result.stderr if code else result.stdout).splitlines()
+        return "\n".join(" ".join(each.split()) for each in lines)
+
+    return run
+
+
+def test_suspension(run: Run) -> None:
+    assert "specify --until or --for" in run("user suspend eve", 2)
+    assert "not both" in run("user suspend eve --for 1h --until 2099-01-01T00:00Z", 2)
+    run("user suspend nobody --for 1h", 1)
+
+    earliest = datetime.now(UTC) + timedelta(days=7, seconds=-1)
+    run("user suspend eve --for 7d")
+    end = datetime.fromisoformat(json.loads(run("user status eve -o json"))["suspension_end_time"])
+    assert earliest <= end <= datetime.now(UTC) + timedelta(days=7)
+
+    run("user suspend eve --until 2099-01-01T02:00+02:00 --note spam")
+    assert "suspended until 2099-01-01T00:00:00+00:00" in run("user status eve")
+    run("msg send eve bob buy", 9)
+    newest = json.loads(run("audit list --limit 1 -o json"))
+    assert (newest["action"], newest["note"]) == ("suspend-user", "spam")
+
+    assert run("user unsuspend eve") == "not suspended"
+    assert "suspended no" in run("user status eve")
+    run("msg send eve bob sorry")
+
+
+def test_quotas(run: Run) -> None:
+    assert run("quota set --queue-share 0 --user-history 0 --group-history 0").splitlines()[1:] == [
+        "queue-share none 25%",
+        "user-history none 64 MiB",
+        "group-history none 64 MiB",
+    ]
+    assert "history 0 B (no quota)" in run("user status bob")
+    assert "at least 1 MiB" in run("quota set --user-history 64", 2)
+    assert "exceeds 64 MiB per user or 64 MiB per group" in run("quota set --defaults", 2, b"n\n")
+    assert "user-history none" in run("quota show")
+
+    run("quota set --defaults --group-history 1GiB --yes")
+    run("quota set --user-history 128MiB")  # a higher quota deletes nothing
+    run("quota set --user-history 100MiB", 0, b"y\n")
+    assert json.loads(run("quota get -o json"))["quotas"] == {
+        "queue_share_percent": 25,
+        "user_history_bytes": 100 << 20,
+        "group_history_bytes": 1 << 30,
+    }
+    assert "history 0 B of 100 MiB" in run("user status bob")
+
+
+def test_group_options(run: Run) -> None:
+    run("group create news ann bob --admins-only --disappear-after 36h --membership-events")
+    assert "senders admins only\nmessages disappear after 36h" in run("group show news")
+    run("msg send bob news hello --group", 9)
+
+    run("group set news --no-admins-only --title News --as ann")
+    assert "messages disappear after 36h" in run("group show news")
+    assert "ann in news: <group updated: title, admins_only; the title is News>" in run("msg pull bob phone")
+    run("msg send bob news hello --group")
+
+    run("group set news --disappear-after off")
+    group = json.loads(run("group show news -o json"))["group"]
+    assert (group["admins_only"], group["disappear_after_s"]) == (False, None)
+
+
+def test_clearing_a_conversation(run: Run) -> None:
+    first = json.loads(run("msg send ann bob one --keep-history -o json"))["header"]["revision"]
+    run("msg send ann bob two --keep-history")
+    assert run(f"history clear bob ann --through {first}") == f"cleared through {first}"
+    assert [line.split()[-1] for line in run("history show bob ann").splitlines()] == ["two"]
+    assert f"<cleared through revision {first}>" in run("msg pull bob phone")
+
+    run("history clear bob ann")
+    assert run("history show bob ann") == ""
+    assert len(run("history show ann bob").splitlines()) == 2
+    assert run("history clear bob eve") == "there was nothing to clear"
