@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows
@@ -97,12 +98,25 @@ class EndUser:
             and request.view == message_pb2.SEND_VIEW_SERVICE
         ):
             raise _forbidden("view", "must not be SEND_VIEW_SERVICE")  # it reveals who has blocked whom
-        if operation.actors:
+        if isinstance(request, message_pb2.DeleteMessageRequest):
+            self._check_deletion(request)
+        elif operation.actors:
             self._check_actors(operation, request)
         else:
             self._check_owners(operation, request)
         if self.device_id:
             self._check_device(request)
+
+    def _check_deletion(self, request: message_pb2.DeleteMessageRequest) -> None:
+        """The command decides whether the actor may delete another member's message."""
+        has_actor = self._node.feature_level >= features.CONVERSATION_CONTROLS
+        request.sender_id = request.sender_id or self.user_id
+        if request.actor_id not in ("", self.user_id):
+            raise _forbidden("actor_id", "must be the token's subject, or omitted")
+        if request.sender_id != self.user_id and not (has_actor and request.group_id):
+            raise _forbidden("sender_id", "must be the token's subject, or omitted")
+        if has_actor:
+            request.actor_id = self.user_id
 
     def _check_actors(self, operation: Operation, request: Message) -> None:
         for path in operation.actors:
@@ -143,6 +157,7 @@ class EndUser:
         if isinstance(request, message_pb2.SendMessageRequest):
             if request.message.sender_device_id not in ("", self.device_id):
                 raise _forbidden("message.sender_device_id", "must be the token's device")
+            request.message.sender_device_id = self.device_id
         elif getattr(request, "device_id", self.device_id) != self.device_id:
             # In a revocation an empty ID means all devices, which must not be narrowed silently.
             if request.device_id or isinstance(request, session_pb2.RevokeSessionsRequest):

@@ -21,6 +21,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core import effects, outbox, previews
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.messages import copies
 from kvraft.storage.interfaces import StateReader
 
 _DEVICES_OF_USER = 2
@@ -66,7 +67,10 @@ def deliver(space: UserSpace, entry: OutboxEntry, *, is_paused: bool) -> Iterato
 
 def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bool) -> Iterator[int]:
     effect, queues = entry.effect, len(entry.effect.owner_ids) * _DEVICES_OF_USER
-    yield work.ENDLESS if effect.HasField("erased") else work.ahead_for_queues(queues)
+    if effect.HasField("change"):
+        yield copies.work_ahead(space, effect.owner_ids)
+    else:
+        yield work.ENDLESS if effect.HasField("erased") else work.ahead_for_queues(queues)
     for arrival_revision, each in _advance(space, entry, at, is_applied):
         yield from effects.receive(space, each, arrival_revision)
 

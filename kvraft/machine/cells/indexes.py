@@ -8,6 +8,7 @@ from kvraft.machine import shards
 from kvraft.machine.users.changes import change_rows
 from kvraft.machine.users.core import keys, outbox, timers
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import history_rows
 from kvraft.machine.users.media import media, media_rows
 from kvraft.machine.users.queues import due_index, push_feed
@@ -62,6 +63,8 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
         return [
             (timers.key(history_rows.decode_thread(row).due_ms, history_rows.TIMER, row_key), keys.NO_ROW)
         ]
+    if rest.startswith(departures.TAG):
+        return [(timers.key(departures.deadline(row), departures.TAG, row_key), keys.NO_ROW)]
     if rest.startswith(push_feed.TAG):
         push = row_pb2.PushRow.FromString(row)
         if push.ready_ms:

@@ -16,6 +16,7 @@ from kvraft.machine.users.auth import audit
 from kvraft.machine.users.changes import change_check
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, UNREADABLE, UNREADABLE_ROW, Report, read_row
+from kvraft.machine.users.groups import departures
 from kvraft.machine.users.groups.group_check import GroupCheck
 from kvraft.machine.users.history import history_check, history_rows
 from kvraft.machine.users.history.history_check import HistoryCheck
@@ -32,6 +33,7 @@ _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
     **change_check.DEADLINES,
     push_feed.TIMER: push_check.deadline,
     **media_rows.DEADLINES,
+    departures.TAG: departures.deadline,
 }
 """By kind of timer: reads the deadline in a row."""
 

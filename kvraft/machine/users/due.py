@@ -19,8 +19,8 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history_rows, quota_sweep
-from kvraft.machine.users.messages import deduplication
-from kvraft.machine.users.queues import due_index, missed, queues
+from kvraft.machine.users.messages import deduplication, scheduled
+from kvraft.machine.users.queues import dead_letters, due_index, missed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
@@ -79,7 +79,8 @@ def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     for conversation, after_revision in gaps.items():
         queue.ask_to_synchronize(conversation, after_revision)
     if spent < budget:
-        first = [expire_ms, *_next_deadlines(space, queue)]
+        spent += queue.row.dead_letters if space.level >= features.MESSAGE_LIFETIME else 0
+        first = [expire_ms, dead_letters.expire(space, queue), *_next_deadlines(space, queue)]
         queue.set_deadline(min([due_ms for due_ms in first if due_ms], default=0))
     queue.close()
     return spent
@@ -89,6 +90,9 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     rows = list(islice(space.state.scan(*keys.scheduled_range(queue.key, space.clock_ms)), budget))
     for row_key, encoded in rows:
         entry = queue.unschedule(row_key, encoded)
+        if scheduled.is_cancelled(space, queue.user_id, entry):
+            queue.release(entry)
+            continue
         entry.was_scheduled = space.level >= features.PUSH_OWNERSHIP
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())

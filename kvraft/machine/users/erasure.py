@@ -23,7 +23,7 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import ROW_WORK, SessionEnd, UserSpace
-from kvraft.machine.users.groups import memberships
+from kvraft.machine.users.groups import departures, memberships
 from kvraft.machine.users.history import history_rows, retention
 from kvraft.machine.users.media import media
 from kvraft.machine.users.push import push_tokens
@@ -61,6 +61,9 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     for _, preview in previews.of_user(space.state, user_id):
         if preview.joined:
             yield from memberships.end_for_erased(space, user_id, preview.joined, preview.revision)
+    for group_id, _ in list(departures.of_user(space.state, user_id)):
+        memberships.forget_departure(space, user_id, group_id)
+        yield 0
     previews.remove_all(space, user_id)
     incarnations.end(space, user_id)
     yield from retention.cancel_timers(space, user_id)
@@ -75,6 +78,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     revocations.record(space, user_id, {"": found[0].revoke_time_ms, **revoked_ms})
     if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
         revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
+    revocations.record_erasure(space, user_id)
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
     recording.erased(space, user_id)
     effects.send(space, user_id, [effects.HOME], Effect(space, "erasure", True))
@@ -85,8 +89,9 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
 
 def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
     """Returns how much work the erasure is at most; a group may have to be looked through for an owner."""
-    if next(state.scan(*keys.of_user_range(user_id, history_rows.THREAD)), None) is not None:
-        return work.ENDLESS  # the size of a history is not recorded
+    for tag in (history_rows.THREAD, departures.TAG):
+        if next(state.scan(*keys.of_user_range(user_id, tag)), None) is not None:
+            return work.ENDLESS  # the number of these rows is not recorded
     rows = 3 * (user.contacts + user.deleted_contacts + user.blocked)
     of_queues = sum(queues.work_of(queues.find(state, user_id, device.device_id)) for device in user.devices)
     of_media = media.erasure_work(state, user_id)

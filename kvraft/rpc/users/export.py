@@ -22,6 +22,7 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversations
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.media import media_rows
@@ -90,6 +91,8 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
         yield "blocked", _fields(blocked)
     for group_id in group_rows.of_user(state, user_id):
         yield partial(_group, user_id, group_id)
+    for group_id, leave_ms in departures.of_user(state, user_id):
+        yield "former_group", {"group_id": group_id, "leave_time": _time(leave_ms)}
     for device in user.devices:
         yield from _prekeys(state, user_id, device.device_id)
         yield from _queue(state, user_id, device.device_id)

@@ -113,6 +113,14 @@ def check_edit(request: message_pb2.EditMessageRequest) -> None:
     _check_device_payloads(request.device_payloads, request.group_id)
 
 
+@validator(message_pb2.DeleteMessageRequest)
+def check_delete(request: message_pb2.DeleteMessageRequest) -> None:
+    """Checks a DeleteMessage."""
+    check_fields(request)
+    if request.actor_id:
+        feature_level.require(features.CONVERSATION_CONTROLS, "actor_id")
+
+
 def is_valid_plain(message: Outgoing) -> bool:
     """Returns whether a plain send (`kvraft.machine.plain`) passes `check_stored_send`."""
     try:
@@ -175,6 +183,8 @@ def _check_message(message: message_pb2.Message) -> None:
         _check_timestamp("message.client_time", message.client_time)
     if message.HasField("event"):
         raise invalid("message.event", "must not be set; only the server generates events")
+    if message.HasField("receipt"):
+        raise invalid("message.receipt", "must not be set; only the server generates receipts")
     if message.HasField("edit_time"):
         raise invalid("message.edit_time", "must not be set; use EditMessage")
     if message.HasField("disappear_time"):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from kvraft.api.limits import HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
+from kvraft.machine import features
 from kvraft.machine.results import Failed, ListResult
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.check import StateCheck
@@ -30,6 +31,8 @@ class Entry:
     readers: set[str]
     is_event: bool = False
     is_deleted: bool = False
+    earlier: dict[str, bytes] = field(default_factory=dict)
+    """The payload that each reader keeps who missed the last edit."""
 
 
 class Model:
@@ -37,6 +40,8 @@ class Model:
 
     def __init__(self) -> None:
         self.happened = Counter()
+        self.level = features.LATEST
+        """The feature level of the next command."""
         self._users, self._members, self._blocks = set(), set(), {}
         self._has_events = False
         self._logs = defaultdict(list)
@@ -168,11 +173,21 @@ class Model:
 
     def _edit_message(self, request, _):
         for entry in self._copies(request):
+            if request.group_id and self.level >= features.MESSAGE_LIFETIME:
+                missing = entry.readers - self._readers(request.sender_id, "")[GROUP]
+                entry.earlier = {each: entry.earlier.get(each, entry.payload) for each in missing}
             entry.payload = request.payload
+        self._queue_event()
 
     def _delete_message(self, request, _):
-        for entry in self._copies(request):
-            entry.payload, entry.is_deleted = b"", True
+        everywhere = [
+            each for log in self._logs.values() for each in log if each.message_id == request.message_id
+        ]
+        for entry in everywhere if self.level >= features.MESSAGE_LIFETIME else self._copies(request):
+            entry.payload, entry.is_deleted, entry.earlier = b"", True, {}
+        self._queue_event()
+
+    def _queue_event(self):
         for device in DEVICES:
             if all(
                 each.entry.revision == self._revision
@@ -288,7 +303,10 @@ class Model:
         found = [
             (each.revision, each.message.message_id, each.message.payload, each.deleted) for each in shown
         ]
-        if found != [(each.revision, each.message_id, each.payload, each.is_deleted) for each in expected]:
+        if found != [
+            (each.revision, each.message_id, each.earlier.get(user_id, each.payload), each.is_deleted)
+            for each in expected
+        ]:
             raise Violation(f"the history of {user_id} in {log} is {found}, not {expected}")
         revisions = [each.revision for each in expected]
         cursor = revisions[self._revision % len(revisions)] - self._revision % 2

@@ -71,7 +71,7 @@ class Chatter:
         state, model, unseen = PlainState(), Model(), dict(self._answers)
         machine = Machine(state)
         with small_limits():
-            for data, answer in _replay(machine, journal):
+            for data, answer, model.level in _replay(machine, journal):
                 command = command_pb2.Command.FromString(data)
                 model.apply(state, command, answer, machine.clock_ms)
                 if data in self._answers or command.HasField("expire"):
@@ -109,7 +109,7 @@ def _replay(machine: Machine, journal: Journal):
             before = machine.revision
             applied = [each for each in machine.apply(single.SerializeToString(), entry.term, level) if each]
             if machine.revision > before or b"chat" in data or _expires(data, entry.term):
-                yield data, applied[0].answers[0]
+                yield data, applied[0].answers[0], level
 
 
 def _expires(data: bytes, term: int) -> bool:

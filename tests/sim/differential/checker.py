@@ -9,6 +9,7 @@ from itertools import combinations
 
 from google.protobuf.message import Message
 
+from kvraft.machine import features
 from kvraft.v1 import group_pb2, history_pb2, media_pb2, message_pb2
 from tests.sim.differential import model as names
 from tests.sim.differential.cluster import Client
@@ -292,11 +293,14 @@ class Checker:
     def _check_entry(self, user: str, where: str, view: View, found: history_pb2.HistoryEntry) -> None:
         entry = view.log.entries[self.name_of(found.message)]
         self._check_position(entry.name, found.revision, f"{where} of {user}")
-        if (payload := None if found.deleted else _text(found.message)) != entry.payload:
+        possible, model = {entry.payload}, self._model
+        if (group := found.message.group_id) and model.level >= features.MESSAGE_LIFETIME:
+            changes = model.accounts[user].groups[group].changes
+            is_leaving = any(value is None and each.effect.is_in_flight for each, value, _ in changes)
+            possible = view.payloads(entry, is_leaving=is_leaving)
+        if (payload := None if found.deleted else _text(found.message)) not in possible:
             kind = Kind.OWN_WRITE if entry.sender == user else Kind.HISTORY
-            self._report(
-                kind, user, f"{entry.name} has the payload {payload!r} in {where}, not {entry.payload!r}"
-            )
+            self._report(kind, user, f"{entry.name} has the payload {payload!r} in {where}, not {possible}")
 
     async def _check_history(self, account: Account, name: str, view: View) -> None:
         user, where = account.user, f"the history with {name}"

@@ -20,6 +20,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine import features
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.rpc import authority, jwks, token_clock
@@ -288,7 +289,26 @@ def test_an_omitted_device_never_means_another_device(node: FakeNode) -> None:
             assert not may(node, request, device="phone") or request.device_id == "phone"
 
 
+def test_a_token_for_one_device_sends_from_that_device(node: FakeNode) -> None:
+    assert may(node, request := message_pb2.SendMessageRequest(), device="phone")
+    assert request.message.sender_device_id == "phone"
+
+
+def test_another_members_message_is_deleted_only_in_the_subjects_name(node: FakeNode) -> None:
+    deletion = message_pb2.DeleteMessageRequest
+    node.told.feature_level = features.LATEST
+    assert may(node, request := deletion(sender_id="bob", group_id="team"))
+    assert (request.sender_id, request.actor_id) == ("bob", "ann")
+    assert not may(node, deletion(sender_id="bob", group_id="team", actor_id="bob"))
+    assert not may(node, deletion(sender_id="bob", user_id="ann"))
+    node.told.feature_level = features.CONVERSATION_CONTROLS - 1
+    assert not may(node, deletion(sender_id="bob", group_id="team"))
+    assert may(node, request := deletion(group_id="team"))
+    assert (request.sender_id, request.actor_id) == ("ann", "")
+
+
 def test_every_omitted_actor_is_the_subject(node: FakeNode) -> None:
+    node.told.feature_level = features.LATEST
     for kind, operation in operations().items():
         for path in operation.actors:
             assert may(node, request := kind())

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.accounts import contacts, sessions
-from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.core import keys, placement, timers
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -54,6 +54,8 @@ class UserCheck:
                 self._contact_change(name, row)
             case b"g":
                 self._membership(name.decode(), *_U64.unpack(row))
+            case b"l":
+                self._departure(name.decode(), _U64.unpack_from(row)[0])
             case b"s":
                 self._session(name.decode(), session_pb2.Session.FromString(row))
             case b"p":
@@ -102,6 +104,11 @@ class UserCheck:
             self._dangling(
                 f"joined group {group_id!r} at revision {joined}, but the group has no matching member"
             )
+
+    def _departure(self, group_id: str, due_ms: int) -> None:
+        row_key = keys.user_key(self._user_id) + b"l" + group_id.encode()
+        if self._report.state.get(timers.key(due_ms, b"l", row_key)) is None:
+            self._misplaced(f"the record of having left group {group_id!r} has no timer")
 
     def _contact(self, contact_id: str, contact: contact_pb2.Contact) -> None:
         self._counts["contacts"] += 1

@@ -48,10 +48,15 @@ def new_event(space: UserSpace, sender_id: str, device_id: str, user_id: str, gr
 
 
 def size_of(message: Outgoing) -> int:
-    """Like `queues.size_of`. A member list counts too: receive windows and pages are bounded by this size."""
+    """Like `queues.size_of`. A member list and `Message.receipt` count too: receive windows and pages are
+    bounded by this size."""
     size_bytes = queues.size_of(message)
     if message.content_type == CONTENT_TYPE_EVENT and message.group_id:
         size_bytes += len("".join(Message.FromString(message.encoded).event.membership.user_ids).encode())
+    elif message.content_type == CONTENT_TYPE_RECEIPT and Message.FromString(message.encoded).HasField(
+        "receipt"
+    ):
+        size_bytes += len(message.payload)
     return size_bytes
 
 

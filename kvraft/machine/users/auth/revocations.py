@@ -3,6 +3,9 @@
 A record is stored apart from the user's rows, so it survives device removal and erasure. It holds digests
 instead of IDs and is deleted once every token that it covers has expired and no suspension is left. Below the
 feature level `DURABLE_REVOCATION`, revocation times exist only in the user's row.
+
+Because every cell has a copy, the record also holds the time of the user's last erasure, which separates
+their messages from those of the next owner of the ID.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from itertools import islice
 
-from kvraft.api.limits import DAY_MS
+from kvraft.api.limits import AHEAD_MS_MAX, DAY_MS
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.machine import features
@@ -27,6 +30,8 @@ from kvraft.storage.interfaces import StateReader
 TOKEN_LIFETIME_MS_MAX = DAY_MS
 RETENTION_MS = TOKEN_LIFETIME_MS_MAX + 600_000
 """The longest token lifetime plus a margin for clock skew."""
+ERASURE_RETENTION_MS = 2 * AHEAD_MS_MAX
+"""The longest time for which a message can be scheduled and then queued."""
 DEVICES_MAX = 100
 """Per record. Beyond it, the oldest device revocation is widened to the whole user."""
 SWEEP_RECORDS_MAX = 500
@@ -66,6 +71,27 @@ def suspend(space: UserSpace, user_id: str, end_ms: int) -> None:
     given = row_pb2.RevocationRow(revision=space.revision, suspension_end_ms=end_ms, keep_until_ms=end_ms)
     given.suspension_change_ms = max(space.clock_ms, old.suspension_change_ms + 1)
     _store(space, digest(user_id), _merged(space, old, given))
+
+
+def record_erasure(space: UserSpace, user_id: str) -> None:
+    """Records that a user is erased."""
+    if space.level >= features.MESSAGE_LIFETIME:
+        given = row_pb2.RevocationRow(
+            revision=space.revision, keep_until_ms=space.clock_ms + ERASURE_RETENTION_MS
+        )
+        given.erase_time_ms, given.erase_revision = space.clock_ms, space.revision
+        _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
+
+
+def is_erased_since(state: StateReader, user_id: str, accept_ms: int, revision: int) -> bool:
+    """Returns whether a user was erased after a message was accepted. Across cells, this is as exact as
+    their clocks."""
+    row = state.get(keys.REVOCATION + digest(user_id))
+    return row is not None and (accept_ms, revision) < _erasure(row_pb2.RevocationRow.FromString(row))
+
+
+def _erasure(stored: row_pb2.RevocationRow) -> tuple[int, int]:
+    return stored.erase_time_ms, stored.erase_revision
 
 
 def cutoff(state: StateReader, user_id: str, device_id: str) -> tuple[int, int]:
@@ -155,6 +181,7 @@ def _merged(
     latest = given if given.suspension_change_ms > old.suspension_change_ms else old
     new.suspension_end_ms, new.suspension_change_ms = latest.suspension_end_ms, latest.suspension_change_ms
     new.keep_until_ms = max(old.keep_until_ms, given.keep_until_ms)
+    new.erase_time_ms, new.erase_revision = max(_erasure(old), _erasure(given))
     for time_ms, name in devices[-DEVICES_MAX:]:
         new.devices.add(digest=name, time_ms=time_ms)
     space.looked_at += len(devices)
@@ -183,7 +210,7 @@ def has_expired(state: StateReader, clock_ms: int) -> bool:
 
 
 def sweep(space: UserSpace) -> None:
-    """Deletes a bounded number of records whose tokens have all expired. A suspension renews its record."""
+    """Deletes a bounded number of records whose tokens have all expired. `keep_until_ms` renews a record."""
     for index_key, row in list(islice(_expired(space.state, space.clock_ms), SWEEP_RECORDS_MAX)):
         user = index_key[-_DIGEST_BYTES:]
         stored = space.get(keys.REVOCATION + user)

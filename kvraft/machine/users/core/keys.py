@@ -6,6 +6,7 @@
     04 <S> 01 <user> 00 d <revision> <contact>  their contacts by the revision that changed or deleted them
     04 <S> 01 <user> 00 d <0> <contact>         the revision of a deletion
     04 <S> 01 <user> 00 g <group>               their groups, each with the join revision
+    04 <S> 01 <user> 00 l <group>               the groups that they have left (`departures`)
     04 <S> 01 <user> 00 p <device> 00           the prekeys of a device, followed by
                                     a <algorithm>           the counts of an algorithm
                                     k <algorithm> 00 <id>   its one-time prekeys
@@ -19,12 +20,14 @@
                                     v <due> <revision>      its scheduled messages
     04 <S> 01 <user> 00 s <device>              their sessions
     04 <S> 02 <group> 00                        a group
+    04 <S> 02 <group> 00 l <user>               its former members
     04 <S> 02 <group> 00 m <user>               its members
     04 <S> 03 <user> 00 <body id>               a body that queues of this user share
     04 <S> 03 <user> 00 <body id> r             its reference count
     04 <S> 04 <lease> <user> 00 <device>        the sessions of a lease
     04 <S> 0a <lease> <user> 00 <device>        the sessions of a gateway lease
     05 <generation 4> <S> <digest 16>           deduplication records of sends to a user or group
+    05 <generation 4> <S> <digest 16> <rev>     those of scheduled messages, by due time
     06 <S> <due> <user> 00 <device>             queues by deadline
     07 <revision>                               audit entries
     08 <body id>                                a body that queues of several users share

@@ -1,1 +1,2 @@
-"""The commands of groups (`group_commands`), their effects on members (`memberships`), and `group_check`."""
+"""The commands of groups (`group_commands`), their effects on members (`memberships`), former members
+(`departures`), and `group_check`."""

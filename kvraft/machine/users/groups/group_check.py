@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, UNREADABLE_ROW, Report
+from kvraft.machine.users.groups import departures
 from kvraft.v1 import group_pb2
 
 
@@ -28,6 +29,12 @@ class GroupCheck:
                 and report.state.get(keys.user_group_key(user_id, self._group_id)) is None
             ):
                 detail = f"member {user_id!r} has no matching membership row"
+                report.found(DANGLING_REFERENCE, self.subject, detail)
+        elif rest.startswith(departures.TAG):
+            user_id = rest[1:].decode()
+            departures.decode_memberships(row)
+            if not report.is_sharded and not departures.has_left(report.state, user_id, self._group_id):
+                detail = f"former member {user_id!r} has no matching row"
                 report.found(DANGLING_REFERENCE, self.subject, detail)
         elif rest:
             report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")

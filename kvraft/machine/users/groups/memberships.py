@@ -12,10 +12,11 @@ from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import history, history_rows, retention, versions
 from kvraft.machine.users.media import media_links
 from kvraft.storage.interfaces import StateReader
@@ -48,6 +49,9 @@ def put_member(space: UserSpace, group_id: str, changed: group_pb2.GroupMember) 
 
 def delete_member(space: UserSpace, group_id: str, user_id: str) -> None:
     """Deletes a member, who is there."""
+    member = group_rows.member(space.state, group_id, user_id)
+    assert member is not None, f"{user_id!r} is not a member of {group_id!r}"
+    departures.add_to_group(space, group_id, user_id, member.join_revision)
     _delete(space, keys.member_key(group_id, user_id))
     marker = history_rows.group_log(group_id).marker(user_id)
     if space.get(marker) is not None:
@@ -112,6 +116,8 @@ def depart(
     effects.send(space, group.group_id, departed, Effect(space, "left", group.group_id))
     if not is_event_first:
         yield from announce(space, group, actor_id, change, departed)
+    if space.get(keys.group_key(group.group_id)) is None:
+        departures.remove_all(space, group.group_id)
 
 
 @effects.handler("left")
@@ -124,6 +130,20 @@ def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
             put_user(space, user_id, user, previous)
             space.delete(row_key, listed)
             versions.note_departure(space, user_id, effect.body, int.from_bytes(listed), effect.revision)
+            departures.add_to_user(space, user_id, effect.body, int.from_bytes(listed))
+
+
+def forget_departure(space: UserSpace, user_id: str, group_id: str) -> None:
+    """Deletes both records of a former membership (`departures`)."""
+    join_revision = departures.take_from_user(space, user_id, group_id)
+    member = cell_pb2.Effect.Erased(user_id=user_id, join_revision=join_revision)
+    effects.send(space, user_id, [group_id], Effect(space, "erased", member))
+
+
+@timers.fires(departures.TAG)
+def _departure_expired(space: UserSpace, row_key: bytes) -> None:
+    group_id = keys.last_part(row_key, keys.owner_prefix(row_key) + departures.TAG)
+    forget_departure(space, keys.owner_of_row(row_key), group_id)
 
 
 def end_for_erased(space: UserSpace, user_id: str, group_id: str, join_revision: int) -> Iterable[int]:
@@ -137,12 +157,15 @@ def _erased(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Itera
     """If no owner is left, the admin who joined first becomes one, or else the member who did."""
     group_id, user_id = group_ids[0], effect.body.user_id
     group, gone = group_rows.find(space.state, group_id), group_rows.member(space.state, group_id, user_id)
+    if gone is not None and gone.join_revision == effect.body.join_revision:
+        delete_member(space, group_id, user_id)
+    departures.remove_from_group(space, group_id, user_id, effect.body.join_revision)
     if group is None or gone is None or gone.join_revision != effect.body.join_revision:
         return
-    delete_member(space, group_id, user_id)
     group.member_count -= 1
     if not group.member_count:
         delete_group(space, group_id)
+        departures.remove_all(space, group_id)
         recording.group_changed(space, group_id, "", Change(change=message_pb2.MEMBERSHIP_CHANGE_DELETED))
         return
     change = Change(change=message_pb2.MEMBERSHIP_CHANGE_LEFT, user_ids=[user_id])

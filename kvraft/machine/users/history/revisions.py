@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvraft.machine import features
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
@@ -47,6 +48,8 @@ def change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> No
         sizes.of_entry(space.state, log, entry),
     )
     if event.event.HasField("edited"):
+        if not log.name and space.level >= features.MESSAGE_LIFETIME:
+            entry.has_versions = versions.keep(space, log, entry, message.sender_id)
         message.payload = event.payload
         message.edit_time.CopyFrom(event.edit_time)
     else:

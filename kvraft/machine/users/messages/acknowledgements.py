@@ -9,10 +9,11 @@ from __future__ import annotations
 from functools import lru_cache
 
 from kvraft.api.reasons import Reason
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.plain import Acknowledgement, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts.fanout import Order
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
@@ -169,6 +170,8 @@ class _Acknowledging:
                 content_type=message_pb2.CONTENT_TYPE_RECEIPT,
                 payload=receipt.SerializeToString(deterministic=True),
             )
+            if space.level >= features.MESSAGE_LIFETIME:
+                message.receipt.CopyFrom(receipt)
             effect = Effect(space, "enqueue", _HONORING_BLOCKS, outgoing(message))
             effect.is_optional = True
             effects.send(space, user_id, (sender_id,), effect)
@@ -189,5 +192,8 @@ class _Acknowledging:
         self._queue.release(entry)
 
     def _add_receipt(self, entry: EntryRow) -> None:
-        message = queues.message_of(self._space.state, entry)
-        self.receipts.setdefault(message.sender_id, []).append(message.message_id)
+        """The next owner of an erased sender's ID gets none."""
+        state = self._space.state
+        message = queues.message_of(state, entry)
+        if not revocations.is_erased_since(state, message.sender_id, entry.accept_ms, entry.revision):
+            self.receipts.setdefault(message.sender_id, []).append(message.message_id)

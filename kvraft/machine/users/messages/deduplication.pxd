@@ -11,7 +11,7 @@ cpdef fingerprint(Outgoing message)
 cdef class SendRecord:
     cdef UserSpace _space
     cdef Outgoing _message
-    cdef object _fingerprint, _row_key, _row_key_before
+    cdef object _fingerprint, _previous, _row_key, _row_key_before
 
     cpdef answer(self)
-    cpdef remember(self, SendResult result)
+    cpdef remember(self, SendResult result, tuple times=*)

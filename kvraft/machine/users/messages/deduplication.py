@@ -2,7 +2,10 @@
 
 Records are grouped into daily generations by accept time. A current one is therefore in this generation or
 the previous one, and older generations are deleted in key order. A record identifies no user: its key is a
-digest, and its result omits user IDs.
+digest, and its result omits user IDs. It is void once its sender or recipient has been erased.
+
+A scheduled message has a second record, by which it can be edited and deleted. That one is in the generation
+of its due time, and its key ends with the message's revision.
 """
 
 from __future__ import annotations
@@ -18,11 +21,13 @@ import xxhash
 
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
-from kvraft.machine import sweeps
+from kvraft.machine import features, sweeps
+from kvraft.machine.keys import prefix_end
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import group_rows, keys, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
@@ -30,11 +35,23 @@ from kvraft.v1 import message_pb2
 _SWEEP = "sent"
 _USER, _GROUP = keys.RowKind.USER, keys.RowKind.GROUP
 FINGERPRINT_BYTES = 8
-"""A record is a fingerprint of this length, followed by a `SendResult`."""
+"""A record is a fingerprint of this length, followed by a `SendResult` and optionally a `Lifetime`. The first
+byte of the result, its duplicate flag, holds the record's flags instead."""
+_DELETED, _HAS_LIFETIME = 1, 2
+_LIFETIME = struct.Struct("<QQQ?")
 # content type, lengths of payload and conversation ID
 _CONTENT = struct.Struct(">III")
 # size, lengths of URI, media type and SHA-256
 _MEDIA = struct.Struct(">QIII")
+
+
+class Lifetime(NamedTuple):
+    """When a message is due, expires and disappears (0: not set), and whether the history keeps it."""
+
+    due_ms: int = 0
+    expire_ms: int = 0
+    disappear_ms: int = 0
+    is_kept: bool = False
 
 
 def fingerprint(message: Outgoing) -> bytes:
@@ -53,12 +70,14 @@ def fingerprint(message: Outgoing) -> bytes:
 class SendRecord:
     """The deduplication record of a message that is being sent."""
 
-    __slots__ = ("_fingerprint", "_message", "_row_key", "_row_key_before", "_space")
+    __slots__ = ("_fingerprint", "_message", "_previous", "_row_key", "_row_key_before", "_space")
 
     def __init__(self, space: UserSpace, message: Outgoing) -> None:
         self._space = space
         self._message = message
         self._fingerprint = fingerprint(message)
+        self._previous: bytes | None = None
+        """A void record that the new one replaces."""
         group_id = message.group_id
         self._row_key, self._row_key_before = keys.sent_keys(
             space.clock_ms // REMEMBERED_MS,
@@ -77,10 +96,23 @@ class SendRecord:
             row = self._migrated_row(int.from_bytes(space.migrated, "big"))
         if row is None:
             return None
-        result = SendResult(row[FINGERPRINT_BYTES:])
-        if self._space.clock_ms - result.accept_ms >= REMEMBERED_MS:
+        result = _result_of(row)
+        if space.clock_ms - result.accept_ms >= REMEMBERED_MS:
+            return None
+        if space.level >= features.MESSAGE_LIFETIME and self._is_void(result):
+            self._previous = space.get(self._row_key)
             return None
         return result.again() if row.startswith(self._fingerprint) else Failed(Reason.MESSAGE_ID_REUSED)
+
+    def _is_void(self, result: SendResult) -> bool:
+        """Returns whether the sender or the destination has been replaced by another with the same ID."""
+        state, message, accept_ms = self._space.state, self._message, result.accept_ms
+        if revocations.is_erased_since(state, message.sender_id, accept_ms, result.revision):
+            return True
+        if message.group_id:
+            return is_for_earlier_group(state, message.group_id, accept_ms)
+        is_erased = revocations.is_erased_since(state, message.user_id, accept_ms, result.revision)
+        return is_erased and state.get(keys.user_key(message.user_id)) is not None
 
     def _migrated_row(self, migrated_ms: int) -> bytes | None:
         """Returns the row under the key of data format 2: a migration cannot recompute a hash."""
@@ -94,49 +126,102 @@ class SendRecord:
         today, yesterday = (key[: -len(suffix)] + suffix for key in (self._row_key, self._row_key_before))
         return space.state.get(today) or space.state.get(yesterday)
 
-    def remember(self, result: SendResult) -> None:
-        """Stores the result of a new message. It must not contain user IDs."""
-        self._space.put(self._row_key, self._fingerprint + result.packed, None)
+    def remember(self, result: SendResult, times: tuple[int, int] = (0, 0)) -> None:
+        """Stores the result of a new message, which must not contain user IDs, and when the message is due
+        and expires."""
+        if (times[0] or times[1]) and self._space.level >= features.MESSAGE_LIFETIME:
+            self._remember_with_lifetime(result, times)
+        else:
+            self._space.put(self._row_key, self._fingerprint + result.packed, self._previous)
+
+    def _remember_with_lifetime(self, result: SendResult, times: tuple[int, int]) -> None:
+        space, message = self._space, self._message
+        lifetime = _LIFETIME.pack(times[0], times[1], message.disappear_ms, message.keep_history)
+        row = self._fingerprint + bytes((_HAS_LIFETIME,)) + result.packed[1:] + lifetime
+        space.put(self._row_key, row, self._previous)
+        if times[0]:
+            row_key = _in_generation(self._row_key, times[0] // REMEMBERED_MS)
+            space.put(row_key + result.revision.to_bytes(8), row, None)
+
+
+def is_for_earlier_group(state: StateReader, group_id: str, accept_ms: int) -> bool:
+    """Returns whether a message went to a deleted group whose ID is in use again."""
+    group = group_rows.find(state, group_id) if group_id else None
+    return group is not None and accept_ms < group.create_time.ToMilliseconds()
+
+
+def _result_of(row: bytes) -> SendResult:
+    has_lifetime = int.from_bytes(row[FINGERPRINT_BYTES : FINGERPRINT_BYTES + 1]) & _HAS_LIFETIME
+    return SendResult(row[FINGERPRINT_BYTES : -_LIFETIME.size if has_lifetime else None])
+
+
+def _in_generation(row_key: bytes, generation: int) -> bytes:
+    prefix = keys.sent_before(generation)[1]
+    return prefix + row_key[len(prefix) :]
 
 
 class Record(NamedTuple):
-    """The row of a message. Its duplicate flag, which `SendResult.again` sets in every response, records
-    whether the message has been deleted."""
+    """A stored record."""
 
     row_key: bytes
     row: bytes
 
     @property
-    def revision(self) -> int:
-        """The revision at which the message was accepted."""
-        return SendResult(self.row[FINGERPRINT_BYTES:]).revision
+    def result(self) -> SendResult:
+        return _result_of(self.row)
+
+    @property
+    def lifetime(self) -> Lifetime:
+        if not self.row[FINGERPRINT_BYTES] & _HAS_LIFETIME:
+            return Lifetime()
+        return Lifetime(*_LIFETIME.unpack(self.row[-_LIFETIME.size :]))
 
     @property
     def is_deleted(self) -> bool:
-        """Whether the sender deleted the message for everyone."""
-        return bool(self.row[FINGERPRINT_BYTES])
+        """Whether the message was deleted for everyone."""
+        return bool(self.row[FINGERPRINT_BYTES] & _DELETED)
 
     def rewrite(self, space: UserSpace, *, is_deleted: bool) -> None:
         """Writes the row again with this flag."""
-        row = self.row
-        space.put(
-            self.row_key, row[:FINGERPRINT_BYTES] + bytes((is_deleted,)) + row[FINGERPRINT_BYTES + 1 :], row
-        )
+        row = bytearray(self.row)
+        row[FINGERPRINT_BYTES] |= _DELETED if is_deleted else 0
+        space.put(self.row_key, bytes(row), self.row)
 
 
-def find(space: UserSpace, user_id: str, group_id: str, sender_id: str, message_id: str) -> Record | None:
-    """Returns the record of a message that was accepted within the last 24 hours."""
-    generation, kind = space.clock_ms // REMEMBERED_MS, _GROUP if group_id else _USER
-    for row_key in keys.sent_keys(generation, kind, group_id or user_id, sender_id, message_id):
-        row = space.get(row_key)
-        if row is not None and space.clock_ms - SendResult(row[FINGERPRINT_BYTES:]).accept_ms < REMEMBERED_MS:
-            return Record(row_key, row)
-    return None
+def find(
+    space: UserSpace, request: message_pb2.EditMessageRequest | message_pb2.DeleteMessageRequest
+) -> list[Record]:
+    """Returns the records of a message that was sent or due within the last 24 hours, or is not due yet.
+
+    If its ID was used again, the request's revision selects the message; the default is the latest."""
+    generation, group_id = space.clock_ms // REMEMBERED_MS, request.group_id
+    name = group_id or request.user_id, request.sender_id, request.message_id
+    row_keys = keys.sent_keys(generation, _GROUP if group_id else _USER, *name)
+    records = [Record(each, row) for each in dict.fromkeys(row_keys) if (row := space.get(each)) is not None]
+    records = [each for each in records if space.clock_ms - each.result.accept_ms < REMEMBERED_MS]
+    is_unscheduled = records and not records[0].lifetime.due_ms
+    is_found = is_unscheduled and request.revision in (0, records[0].result.revision)
+    if not is_found and space.level >= features.MESSAGE_LIFETIME:
+        records += _scheduled(space, row_keys[1], max(0, generation - 1))
+    revision = request.revision or max((each.result.revision for each in records), default=0)
+    return [each for each in records if each.result.revision == revision]
+
+
+def _scheduled(space: UserSpace, row_key: bytes, generation: int) -> Iterator[Record]:
+    """Yields the second records of a message ID, from each generation that has any rows."""
+    while found := next(space.state.scan(keys.sent_before(generation)[1], keys.SENT[1]), None):
+        space.looked_at += 2
+        generation = int.from_bytes(found[0][1:5])
+        prefix = _in_generation(row_key, generation)
+        for each in map(Record._make, space.state.scan(prefix + b"\0", prefix_end(prefix))):
+            if space.clock_ms - each.lifetime.due_ms < REMEMBERED_MS:
+                yield each
+        generation += 1
 
 
 def check_row(row: bytes) -> None:
     """Raises one of `invariants.UNREADABLE` if a record is malformed."""
-    SendResult(row[FINGERPRINT_BYTES:]).tell_service(message_pb2.SendMessageResponse())
+    _result_of(row).tell_service(message_pb2.SendMessageResponse())
 
 
 def has_forgettable(state: StateReader, clock_ms: int) -> bool:

@@ -1,48 +1,60 @@
-"""The commands that edit a message or delete it for everyone.
+"""The commands that edit a message or delete it for everyone. `copies` applies the change for each user.
 
-A message is identified by its deduplication record for 24 hours, and afterwards by its entry in the history.
-Every device also receives an event, because a copy that is still queued may already have been delivered. A
-user who blocks the sender keeps their copies unchanged, and the response does not show it.
+A message is identified by its deduplication record for 24 hours after it was sent or due, and afterwards by
+its entry in the history. The response does not show whether anyone blocks the sender.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import work
+from kvraft.machine import features
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.accounts import fanout
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, group_rows, incarnations, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
-from kvraft.machine.users.core.rows import Device, devices_of
+from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history, history_rows, revisions
+from kvraft.machine.users.groups import departures
+from kvraft.machine.users.history import history_rows, revisions
 from kvraft.machine.users.media import media_shares
-from kvraft.machine.users.messages import deduplication, device_payloads
+from kvraft.machine.users.messages import copies, deduplication, device_payloads, permissions
+from kvraft.machine.users.messages.deduplication import Lifetime
 from kvraft.machine.users.messages.recipients import estimate, recipients
-from kvraft.machine.users.queues import queues
-from kvraft.machine.users.queues.open_queue import new_entry
-from kvraft.machine.users.queues.queued_copies import Copy, Search
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 Request = message_pb2.EditMessageRequest | message_pb2.DeleteMessageRequest
+_NOT_FOUND = Failed(Reason.MESSAGE_NOT_FOUND)
 
 
 @dataclass(frozen=True, slots=True)
 class _Target:
-    """A message, and the users who may have a copy."""
+    """The message that a request names."""
 
     revision: int
+    accept_ms: int
+    lifetime: Lifetime
     is_deleted: bool
-    record: deduplication.Record | None
-    route: effects.Route
+    records: list[deduplication.Record]
+
+    def event_expiry(self, clock_ms: int) -> int | None:
+        """Returns when an `edited` event expires (0: after the default time), or None if the message is gone.
+
+        The event expires with the message's queued copies. Only a message in the history outlives those."""
+        due_ms, expire_ms, disappear_ms, is_kept = self.lifetime
+        expire_ms = expire_ms or (due_ms or self.accept_ms) + DEFAULT_TTL_MS
+        if 0 < disappear_ms <= clock_ms or (expire_ms <= clock_ms and not is_kept):
+            return None
+        return min(filter(lambda time_ms: time_ms > clock_ms, (expire_ms, disappear_ms)), default=0)
 
 
 def _work(state: StateReader, request: Request) -> int:
@@ -59,18 +71,27 @@ def _reads(request: Request) -> Callable[[StateReader], object] | None:
 
 
 def _deletion_awaits(state: StateReader, request: message_pb2.DeleteMessageRequest) -> list[str]:
-    return [request.sender_id, *map(keys.owner_of_row, media_shares.linked_files(state, request)[1])]
+    owners = map(keys.owner_of_row, media_shares.linked_files(state, request)[1])
+    return [request.actor_id or request.sender_id, *owners]
 
 
 @command("edit_message", work=_work, reads=_reads, awaits=lambda _, request: [request.sender_id])
 def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     """Replaces the payload of a message."""
-    event = _event(space, request)
-    target = _locate(space, request, event)
-    if isinstance(target, Failed):
-        return target
-    if target.is_deleted:
-        return Failed(Reason.MESSAGE_NOT_FOUND)
+    event = _event(space, request, request.device_id)
+    if isinstance(failed := recipients(space.state, event, []), Failed):
+        return failed
+    if (refusal := permissions.refusal(space.state, event, space.clock_ms)) is not None:
+        return refusal
+    target = _locate(space, request, request.sender_id)
+    if target is None:
+        return _NOT_FOUND
+    route = _route(space, request, target)
+    if route.is_full():
+        return Failed(Reason.OUTBOX_FULL)
+    expire_ms = target.event_expiry(space.clock_ms) if space.level >= features.MESSAGE_LIFETIME else 0
+    if target.is_deleted or expire_ms is None:
+        return _NOT_FOUND
     given = device_payloads.by_device(request.device_payloads)
     parties = request.user_id, request.sender_id, request.device_id
     if given and (stale := device_payloads.mismatch(space.foreign, given, *parties)):
@@ -78,123 +99,141 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     event.event.edited.message_id, event.event.edited.revision = request.message_id, target.revision
     event.payload = request.payload
     event.edit_time.FromMilliseconds(space.clock_ms)
-    yield from _change(space, target, event, given)
+    if target.lifetime.disappear_ms:
+        event.disappear_time.FromMilliseconds(target.lifetime.disappear_ms)
+    yield from _change(space, target, route, event, _order(given, expire_ms))
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
 
 
 @command("delete_message", work=_work, reads=_reads, awaits=_deletion_awaits)
 def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps:
     """Deletes a message for everyone."""
-    event = _event(space, request)
-    target = _locate(space, request, event)
-    if isinstance(target, Failed):
-        return target
+    moderator_id = "" if request.actor_id == request.sender_id else request.actor_id
+    event = _event(space, request, "" if moderator_id else request.device_id)
+    if space.level >= features.CONVERSATION_CONTROLS or request.actor_id:
+        if (refusal := _deletion_refusal(space.state, request)) is not None:
+            return refusal
+    elif isinstance(failed := recipients(space.state, event, []), Failed):
+        return failed
+    target = _locate(space, request, request.actor_id)
+    if target is None:
+        is_unknown = request.user_id and space.get(keys.user_key(request.user_id)) is None
+        return Failed(Reason.USER_NOT_FOUND, name=request.user_id) if is_unknown else _NOT_FOUND
+    route = _route(space, request, target)
+    if route.is_full():
+        return Failed(Reason.OUTBOX_FULL)
     if target.is_deleted:
         return message_pb2.DeleteMessageResponse(deleted=False)
-    event.event.deleted.message_id, event.event.deleted.revision = request.message_id, target.revision
-    yield from _change(space, target, event, {})
+    deleted = event.event.deleted
+    deleted.message_id, deleted.revision = request.message_id, target.revision
+    deleted.moderator_id = moderator_id
+    yield from _change(space, target, route, event, _order({}, 0))
     media_shares.withdraw(space, request, target.revision)
     return message_pb2.DeleteMessageResponse(deleted=True)
 
 
-def _change(
-    space: UserSpace, target: _Target, event: message_pb2.Message, payloads: Mapping[Device, bytes]
-) -> Iterator[int]:
-    yield work.ahead_for_queues(2 * DEVICES_MAX * len(target.route.local))
-    if target.record is not None:
-        # Also for an edit: that of a blocked sender must get a revision like any other.
-        target.record.rewrite(space, is_deleted=event.event.HasField("deleted"))
-    if event.group_id:
-        revisions.change_entry(space, history_rows.group_log(event.group_id), event)
-    rows = [{"key": "\0".join(device).encode(), "value": payload} for device, payload in payloads.items()]
-    change = cell_pb2.Effect.Change(payloads=rows)
-    effect = Effect(space, "change", change, outgoing(event))
-    effect.knows_owners = not event.group_id
-    yield from target.route.send(effect)
+def _deletion_refusal(state: StateReader, request: message_pb2.DeleteMessageRequest) -> Failed | None:
+    """Checks the permissions of the actor. The application needs none, and the sender need not exist."""
+    actor_id, group_id = request.actor_id, request.group_id
+    if not group_id:
+        return None if actor_id in ("", request.sender_id) else Failed(Reason.FORBIDDEN, name=actor_id)
+    if state.get(keys.group_key(group_id)) is None:
+        return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
+    if not actor_id:
+        return None
+    actor = group_rows.member(state, group_id, actor_id)
+    if actor is None:
+        return Failed(Reason.NOT_MEMBER, name=actor_id)
+    if actor_id != request.sender_id and actor.role < group_rows.ADMIN:
+        return Failed(Reason.NOT_ADMIN, name=actor_id)
+    return None
 
 
-def _event(space: UserSpace, request: Request) -> message_pb2.Message:
-    return fanout.new_event(space, request.sender_id, request.device_id, request.user_id, request.group_id)
+def _event(space: UserSpace, request: Request, device_id: str) -> message_pb2.Message:
+    return fanout.new_event(space, request.sender_id, device_id, request.user_id, request.group_id)
 
 
-def _locate(space: UserSpace, request: Request, event: message_pb2.Message) -> _Target | Failed:
+def _locate(space: UserSpace, request: Request, actor_id: str) -> _Target | None:
+    """Finds a message on behalf of a user or, if `actor_id` is empty, of the application."""
     sender_id, user_id, group_id = request.sender_id, request.user_id, request.group_id
-    if isinstance(failed := recipients(space.state, event, []), Failed):
-        return failed
-    record = deduplication.find(space, user_id, group_id, sender_id, request.message_id)
-    if record is not None and request.revision not in (0, record.revision):
-        record = None  # the ID was used again
-    revision = request.revision if record is None else record.revision
+    records = deduplication.find(space, request)
+    revision = records[0].result.revision if records else request.revision
+    name = revision, sender_id, request.message_id
     own_log = history_rows.group_log(group_id) if group_id else history_rows.direct(sender_id, user_id)
-    entry = revisions.sent_entry(space.foreign, own_log, revision, sender_id, request.message_id)
-    if record is None and entry is None:
-        return Failed(Reason.MESSAGE_NOT_FOUND)
-    is_deleted = bool(record and record.is_deleted) or bool(entry and entry.kind == history_rows.DELETED)
+    entry = revisions.sent_entry(space.foreign, own_log, *name)
+    if entry is None and not actor_id and not group_id and space.level >= features.CONVERSATION_CONTROLS:
+        # Not for the sender, who would learn whether the recipient still has the message.
+        entry = revisions.sent_entry(space.state, history_rows.direct(user_id, sender_id), *name)
+    if records:
+        accept_ms, lifetime = records[0].result.accept_ms, records[0].lifetime
+        if group_id:
+            lifetime = lifetime._replace(is_kept=entry is not None)
+    elif entry is not None:
+        disappear_ms = message_pb2.Message.FromString(entry.message).disappear_time.ToMilliseconds()
+        accept_ms, lifetime = entry.accept_ms, Lifetime(disappear_ms=disappear_ms, is_kept=True)
+    else:
+        return None
+    is_deleted = any(each.is_deleted for each in records) or bool(
+        entry and entry.kind == history_rows.DELETED
+    )
+    target = _Target(revision, accept_ms, lifetime, is_deleted, records)
+    return None if _is_inherited(space, request, actor_id, target) else target
+
+
+def _is_inherited(space: UserSpace, request: Request, actor_id: str, target: _Target) -> bool:
+    """Returns whether the actor's or the group's ID had another owner when a message was sent."""
+    if space.level < features.MESSAGE_LIFETIME:
+        return False
+    if deduplication.is_for_earlier_group(space.state, request.group_id, target.accept_ms):
+        return True
+    if actor_id != request.sender_id:
+        return False
+    if request.group_id and space.clock_ms - target.accept_ms > revocations.ERASURE_RETENTION_MS:
+        member = group_rows.member(space.state, request.group_id, actor_id)
+        return member is None or member.join_revision > target.revision  # an erasure ends a membership
+    return revocations.is_erased_since(space.state, actor_id, target.accept_ms, target.revision)
+
+
+def _route(space: UserSpace, request: Request, target: _Target) -> effects.Route:
+    """Returns the route to the users who may have a copy. Only a deletion goes to former members."""
+    group_id, revision = request.group_id, target.revision
     if group_id:
-        user_ids = [
-            each.user_id
-            for each in group_rows.members(space.state, group_id)
-            if each.join_revision < revision
+        joined = {each.user_id: each.join_revision for each in group_rows.members(space.state, group_id)}
+        is_deletion = isinstance(request, message_pb2.DeleteMessageRequest)
+        user_ids = [user_id for user_id, join_revision in joined.items() if join_revision < revision]
+        user_ids += [
+            each for each in departures.members_at(space, group_id, revision) if is_deletion or each in joined
         ]
     else:
-        user_ids = list(dict.fromkeys((user_id, sender_id)))
-    route = effects.Route(space, group_id or user_id, user_ids)
-    return Failed(Reason.OUTBOX_FULL) if route.is_full() else _Target(revision, is_deleted, record, route)
+        user_ids = [
+            each
+            for each in dict.fromkeys((request.user_id, request.sender_id))
+            if not revocations.is_erased_since(space.state, each, target.accept_ms, revision)
+        ]
+    return effects.Route(space, group_id or request.user_id, user_ids)
 
 
-@effects.handler("change", for_users=True)
-def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
-    """Changes the copies of these users and queues the event, which describes the change completely."""
-    event = message_pb2.Message.FromString(effect.message.encoded)
-    named = ((row.key.decode().partition("\0"), row.value) for row in effect.body.payloads)
-    payloads = {(user_id, device_id): payload for (user_id, _, device_id), payload in named}
-    sender_id, target = event.sender_id, revisions.target_of(event)
-    if event.group_id and event.event.HasField("deleted"):
-        for user_id in user_ids:
-            history.note_deletion_in_view(space, user_id, event.group_id, target.revision)
-            yield 0
-    user_ids = [each for each in user_ids if not blocks.rejects(space.state, each, event)]
-    for user_id in () if event.group_id else user_ids:
-        peer_id = event.user_id if user_id == sender_id else sender_id
-        revisions.change_entry(space, history_rows.direct(user_id, peer_id), event)
-    # The sending device has a copy only of a message to its own user.
-    devices = [device for user_id in user_ids for device in devices_of(space.state, user_id)]
-    search, copies = Search(space, target.revision, sender_id, target.message_id), []
-    for device in devices:
-        if (copy := search.find(*device)) is not None:
-            copies.append(copy)
-        yield 0
-    is_edit = event.event.HasField("edited")
-    yield from _edit_copies(space, event, copies, payloads) if is_edit else _remove_copies(space, copies)
-    unseen = {copy.device for copy in copies if copy.is_scheduled} | {(sender_id, event.sender_device_id)}
-    notified = [device for device in devices if device not in unseen]
-    for batch in [[each] for each in notified if each in payloads] if payloads else [notified]:
-        own = device_payloads.with_payload(effect.message, payloads[batch[0]]) if payloads else effect.message
-        space.looked_at += len(batch)
-        accepting, full = yield from fanout.open_queues(space, batch, fanout.size_of(own))
-        yield from fanout.enqueue(space, Effect(space, "enqueue", fanout.Order(), own), accepting, full)
+def _order(payloads: Mapping[Device, bytes], expire_ms: int) -> cell_pb2.Effect.Change:
+    rows = [{"key": "\0".join(device).encode(), "value": payload} for device, payload in payloads.items()]
+    return cell_pb2.Effect.Change(payloads=rows, expire_ms=expire_ms)
 
 
-def _edit_copies(
-    space: UserSpace, event: message_pb2.Message, copies: list[Copy], payloads: Mapping[Device, bytes]
+def _change(
+    space: UserSpace,
+    target: _Target,
+    route: effects.Route,
+    event: message_pb2.Message,
+    order: cell_pb2.Effect.Change,
 ) -> Iterator[int]:
-    """Rewrites queued copies. Those of a group message keep sharing one body."""
-    for batch in [copies] if event.group_id and copies else [[copy] for copy in copies]:
-        original = queues.message_of(space.state, batch[0].entry)
-        original.payload = payloads.get(batch[0].device, event.payload)
-        original.edit_time.CopyFrom(event.edit_time)
-        message = outgoing(original)
-        fitting = [copy for copy in batch if copy.fits(queues.size_of(message))]
-        if fitting:
-            content = new_entry(space, message, len(fitting))
-            for copy in fitting:
-                copy.replace(space, content)
-                copy.queue.close()
-                yield 0
-
-
-def _remove_copies(space: UserSpace, copies: list[Copy]) -> Iterator[int]:
-    for copy in copies:
-        copy.remove(space)
-        copy.queue.close()
-        yield 0
+    yield copies.work_ahead(space, route.local)
+    if space.level >= features.MESSAGE_LIFETIME:
+        order.accept_ms, order.due_ms = target.accept_ms, target.lifetime.due_ms
+    for record in target.records:
+        # Also for an edit: that of a blocked sender must get a revision like any other.
+        record.rewrite(space, is_deleted=event.event.HasField("deleted"))
+    if event.group_id:
+        revisions.change_entry(space, history_rows.group_log(event.group_id), event)
+    effect = Effect(space, "change", order, outgoing(event))
+    effect.knows_owners = not event.group_id
+    yield from route.send(effect)
+    recording.changed(space, event, order.expire_ms)

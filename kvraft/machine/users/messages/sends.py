@@ -171,7 +171,7 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
     if message.media is not None:
         media_shares.attach(space, message, to)
     recording.sent(space, message, to[0][2], times[1])
-    record.remember(result)
+    record.remember(result, times)
     return result
 
 
@@ -322,7 +322,7 @@ def _send_to_group(
     result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     if pending and space.level >= features.DROP_COUNTS:
         result.add_pending_members(pending)
-    record.remember(result)
+    record.remember(result, times)
     for queue in full[:FULL_RESULTS_MAX]:
         result.add_device(queue.device_id, None, queue.user_id)
     return result

@@ -1,7 +1,8 @@
 """Dead letters: a message whose delivery fails repeatedly is set aside, so that later ones are delivered.
 
 Only failures of the first message count. A device that crashes fails all its in-flight messages, and the one
-that caused the crash eventually becomes the first.
+that caused the crash eventually becomes the first. A dead letter expires when the message would have, and a
+redrive does not extend that time.
 """
 
 from __future__ import annotations
@@ -10,13 +11,16 @@ from collections.abc import Iterable
 from itertools import islice
 
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.machine.users.queues.queued_copies import EDIT_KEY_PREFIX
 from kvraft.v1 import message_pb2, user_data_pb2
 
 ATTEMPTS_MAX = 20
@@ -79,6 +83,8 @@ def redrive(
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
+    has_one_lifetime, stored = space.level >= features.MESSAGE_LIFETIME, queue.row.dead_letters
+    expire(space, queue)
     rows = _select(space, queue, request.seqs)
     redriven = 0
     for row_key, encoded in rows:
@@ -86,15 +92,32 @@ def redrive(
         if not queue.has_room(entry.size_bytes):
             break
         space.delete(row_key, encoded)
-        entry.reason = entry.collapse_key = ""
-        entry.attempts = entry.dead_ms = entry.expire_ms = 0
+        entry.reason, entry.attempts, entry.dead_ms = "", 0, 0
+        if not has_one_lifetime:
+            entry.expire_ms, entry.collapse_key = 0, ""
+        elif not entry.collapse_key.startswith(EDIT_KEY_PREFIX):  # a later edit would have removed it
+            entry.collapse_key = ""
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
         redriven += 1
-    if redriven:
-        queue.row.dead_letters -= redriven
+    queue.row.dead_letters -= redriven
+    if queue.row.dead_letters != stored:
         queue.close()
     return message_pb2.RedriveDeadLettersResponse(redriven=redriven, left=len(rows) - redriven)
+
+
+def expire(space: UserSpace, queue: OpenQueue) -> int:
+    """Deletes the dead letters that have expired. Returns when the next one does, or 0."""
+    if not queue.row.dead_letters or space.level < features.MESSAGE_LIFETIME:
+        return 0
+    space.looked_at += queue.row.dead_letters
+    later = []
+    for row_key, encoded in queues.rows_in_steps(space.state, *keys.dead_letter_range(queue.key)):
+        if (expire_ms := EntryRow.decode(encoded).expire_ms) > space.clock_ms:
+            later.append(expire_ms)
+        else:
+            _drop(space, queue, row_key, encoded)
+    return min(later, default=0)
 
 
 @command("delete_dead_letters")
@@ -109,6 +132,9 @@ def delete(
     for row_key, encoded in rows:
         _drop(space, queue, row_key, encoded)
     if rows:
+        row = queue.row
+        if space.level >= features.MESSAGE_LIFETIME and not (row.live or row.scheduled or row.dead_letters):
+            queue.set_deadline(0)
         queue.close()
     return message_pb2.DeleteDeadLettersResponse(deleted=len(rows))
 

@@ -8,7 +8,7 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.v1 import message_pb2
 
@@ -33,6 +33,6 @@ def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
         yield 0
     if purged or unscheduled:
         queue.taken_through(row.next_seq - 1)
-        queue.set_deadline(0)
+        queue.set_deadline(dead_letters.expire(space, queue))
         queue.close()
     return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)

@@ -1,28 +1,37 @@
-"""Finding, replacing and removing the copy of a message in a queue, by the revision that accepted it.
+"""Finding, replacing and removing the versions of a message in a queue: its copy and its `edited` events.
 
 Entries are in revision order, except for scheduled and redriven messages and those from other cells, which
-join the queue late. A binary search is therefore tried first, and a linear one within the command's budget.
+join the queue late. A binary search is therefore tried first, and then a linear one.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Generator, Iterable, Iterator
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
+from kvraft.machine import features
 from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import queues
-from kvraft.machine.users.queues.open_queue import OpenQueue
-from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.machine.users.queues import collapse_keys, queues
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS, OpenQueue
+from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2
 
 SCANNED_ROWS_MAX = 25_000
-"""Rows that the linear searches of one command may read."""
+"""Below feature level 3, the rows that the linear searches of one command may read."""
+EDIT_KEY_PREFIX = "edit:"
+"""The start of the collapse key of an `edited` event."""
+_CLOCK_SKEW_MS_MAX = 600_000
+_BATCH_ROWS_MAX = 256
 _QUEUED, _SCHEDULED, _DEAD = b"e", b"v", b"l"
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A queued, scheduled or dead-lettered copy, in an open queue that the caller closes."""
+    """A queued, scheduled or dead-lettered entry, in an open queue that the caller closes."""
 
     queue: OpenQueue
     row_key: bytes
@@ -45,16 +54,12 @@ class Copy:
 
     def fits(self, size_bytes: int) -> bool:
         """Returns whether the queue's quota allows the copy to have this size."""
-        row, growth = self.queue.row, size_bytes - self.entry.size_bytes
-        return growth <= 0 or row.live_bytes + row.scheduled_bytes + growth <= queues.BYTES_MAX
+        return self.queue.may_grow(self.entry, size_bytes - self.entry.size_bytes)
 
     def replace(self, space: UserSpace, content: EntryRow) -> None:
         """Gives the copy the message and size of `content`, keeping its position and times."""
-        growth = content.size_bytes - self.entry.size_bytes
-        if self._tag == _QUEUED:
-            self.queue.row.live_bytes += growth
-        elif self._tag == _SCHEDULED:
-            self.queue.row.scheduled_bytes += growth
+        if self._tag != _DEAD:
+            self.queue.resize(self.entry, content.size_bytes - self.entry.size_bytes, self.is_scheduled)
         self.queue.release(self.entry)
         changed = replace(
             self.entry,
@@ -65,11 +70,12 @@ class Copy:
         )
         space.put(self.row_key, changed.encode(), self.row)
 
-    def remove(self, space: UserSpace) -> None:
-        """Deletes the copy."""
+    def remove(self, space: UserSpace, *, is_superseded: bool = False) -> None:
+        """Deletes the entry. A queued one counts as collapsed if it `is_superseded`, or else as purged."""
         if self._tag == _QUEUED:
             self.queue.take(keys.seq_of_row(self.row_key), self.row)
-            self.queue.row.purged += 1
+            self.queue.row.collapsed += is_superseded
+            self.queue.row.purged += not is_superseded
         elif self._tag == _SCHEDULED:
             self.queue.unschedule(self.row_key, self.row)
         else:
@@ -78,29 +84,64 @@ class Copy:
         self.queue.release(self.entry)
 
 
-class Search:
-    """The search of one command for the copies of one message."""
+@dataclass(slots=True)
+class Versions:
+    """What one queue holds of a message."""
 
-    def __init__(self, space: UserSpace, revision: int, sender_id: str, message_id: str) -> None:
+    queue: OpenQueue
+    copy: Copy | None = None
+    edits: dict[bytes, Copy] = field(default_factory=dict)
+    """Its `edited` events, by row key."""
+
+
+def search_work(state: StateReader, user_ids: Iterable[str]) -> int:
+    """Returns the number of entries that a search in these users' queues reads at most."""
+    rows = (queues.find(state, *device) for user_id in user_ids for device in devices_of(state, user_id))
+    return sum(row.live + row.scheduled + row.dead_letters for row in rows)
+
+
+class Search:
+    """The search of one command for the versions of one message. `accept_ms` is 0 if it is unknown."""
+
+    def __init__(
+        self, space: UserSpace, revision: int, sender_id: str, message_id: str, accept_ms: int = 0
+    ) -> None:
         self._space = space
         self._name = sender_id, message_id
         self._revision = revision
+        self._accept_ms = accept_ms
         self._rows_left = SCANNED_ROWS_MAX
+        self._bodies: dict[tuple[str, int], bool] = {}
+        """By shared body, whether it is an `edited` event of the message."""
+        self.edit_key = collapse_keys.internal(EDIT_KEY_PREFIX[:-1], sender_id, message_id, str(revision))
+        """The collapse key of the message's `edited` events."""
 
-    def find(self, user_id: str, device_id: str) -> Copy | None:
-        """Returns the copy in a device's queue, if it is still there."""
-        queue = OpenQueue(self._space, user_id, device_id)
-        row = queue.row
-        self._space.looked_at += 1
-        found = self._bisect(queue)
-        for count, bounds in (
-            (row.scheduled, keys.scheduled_range(queue.key)),
-            (row.dead_letters, keys.dead_letter_range(queue.key)),
-            (row.live, keys.entry_range(queue.key, row.ack_floor + 1)),
-        ):
-            if found is None and count:
-                found = self._scan(queue, bounds)
+    def find(self, user_id: str, device_id: str) -> Generator[int, None, Versions]:
+        """Returns the versions in a device's queue, in steps."""
+        space = self._space
+        queue = OpenQueue(space, user_id, device_id)
+        space.looked_at += 1
+        found = Versions(queue, self._bisect(queue))
+        if space.level < features.MESSAGE_LIFETIME:
+            found.copy = found.copy or self._scan_within_budget(queue)
+            return found
+        if keyed := collapse_keys.find(space, queue.key, self.edit_key):
+            self._examine(found, keys.entry_key(queue.key, keyed[0]), keyed[1])
+        if queue.row.dead_letters:
+            yield from self._scan(found, *keys.dead_letter_range(queue.key))
+        if queue.row.scheduled and found.copy is None:
+            yield from self._scan(found, *keys.scheduled_range(queue.key))
+        if queue.row.live and not self._is_complete(found):
+            yield from self._scan(found, *keys.entry_range(queue.key, queue.row.ack_floor + 1))
         return found
+
+    def _is_complete(self, found: Versions) -> bool:
+        """An `edited` event from below feature level 3 has no collapse key, but has marked the copy."""
+        if found.copy is None:
+            return False
+        return any(each.entry.collapse_key for each in found.edits.values()) or not queues.message_of(
+            self._space.state, found.copy.entry
+        ).HasField("edit_time")
 
     def _bisect(self, queue: OpenQueue) -> Copy | None:
         low, high = queue.row.ack_floor + 1, queue.row.next_seq
@@ -108,25 +149,72 @@ class Search:
             middle = (low + high) // 2
             self._space.looked_at += 1
             found = queues.first_from(self._space.state, queue.key, middle, queue.row.next_seq)
-            if found is None or (entry := EntryRow.decode(found[1])).revision > self._revision:
+            if found is None or (entry := decode_entry(found[1])).revision > self._revision:
                 high = middle
             elif entry.revision < self._revision:
                 low = found[0] + 1
             else:
                 copy = Copy(queue, keys.entry_key(queue.key, found[0]), found[1], entry)
-                return copy if self._is_wanted(entry) else None
+                return copy if self._is_copy(entry) else None
         return None
 
-    def _is_wanted(self, entry: EntryRow) -> bool:
+    def _scan(self, found: Versions, start: bytes, end: bytes) -> Iterator[int]:
+        """Examines a range from its end. Queued entries are examined back to the time of the message."""
+        is_queued, count = start[len(found.queue.key) :].startswith(_QUEUED), 4
+        while rows := list(islice(self._space.state.scan(start, end, reverse=True), count)):
+            self._space.looked_at += len(rows)
+            for row_key, row in rows:
+                entry = self._examine(found, row_key, row)
+                if is_queued and self._was_queued_earlier(entry):
+                    return
+            end, count = rows[-1][0], min(2 * count, _BATCH_ROWS_MAX)
+            yield 0
+
+    def _was_queued_earlier(self, entry: EntryRow) -> bool:
+        """The default expiry shows when an entry joined the queue, by the clock of another cell perhaps."""
+        queued_ms = entry.expire_ms - DEFAULT_TTL_MS
+        is_older = entry.revision < self._revision and queued_ms + _CLOCK_SKEW_MS_MAX < self._accept_ms
+        return is_older and not entry.own_expiry
+
+    def _examine(self, found: Versions, row_key: bytes, row: bytes) -> EntryRow:
+        entry = decode_entry(row)
+        if self._is_copy(entry):
+            found.copy = Copy(found.queue, row_key, row, entry)
+        elif entry.revision > self._revision and self._is_edit(entry):
+            found.edits[row_key] = Copy(found.queue, row_key, row, entry)
+        return entry
+
+    def _is_copy(self, entry: EntryRow) -> bool:
         """Messages from different cells can have the same revision."""
+        if entry.revision != self._revision:
+            return False
         message = queues.message_of(self._space.state, entry)
         return (message.sender_id, message.message_id) == self._name
 
-    def _scan(self, queue: OpenQueue, bounds: tuple[bytes, bytes]) -> Copy | None:
-        for row_key, row in islice(self._space.state.scan(*bounds), self._rows_left):
-            self._rows_left -= 1
-            self._space.looked_at += 1
-            entry = EntryRow.decode(row)
-            if entry.revision == self._revision and self._is_wanted(entry):
-                return Copy(queue, row_key, row, entry)
+    def _is_edit(self, entry: EntryRow) -> bool:
+        if entry.collapse_key not in ("", self.edit_key):
+            return False
+        if not entry.body_id:
+            return self._names_message(message_pb2.Message.FromString(entry.message))
+        body = entry.body_owner, entry.body_id
+        if body not in self._bodies:
+            self._bodies[body] = self._names_message(queues.message_of(self._space.state, entry))
+        return self._bodies[body]
+
+    def _names_message(self, event: message_pb2.Message) -> bool:
+        target = event.event.edited
+        return target.revision == self._revision and (event.sender_id, target.message_id) == self._name
+
+    def _scan_within_budget(self, queue: OpenQueue) -> Copy | None:
+        row = queue.row
+        for count, bounds in (
+            (row.scheduled, keys.scheduled_range(queue.key)),
+            (row.dead_letters, keys.dead_letter_range(queue.key)),
+            (row.live, keys.entry_range(queue.key, row.ack_floor + 1)),
+        ):
+            for row_key, encoded in islice(self._space.state.scan(*bounds), count and self._rows_left):
+                self._rows_left -= 1
+                self._space.looked_at += 1
+                if self._is_copy(entry := decode_entry(encoded)):
+                    return Copy(queue, row_key, encoded, entry)
         return None

@@ -183,7 +183,8 @@ def test_the_oldest_dead_letter_makes_room(store: MessageStore, monkeypatch: pyt
 
 
 def test_dead_letters_are_queued_again(store: MessageStore) -> None:
-    store.send("m1", collapse_key="here", ttl={"seconds": 60})
+    expire_ms = store.now_ms + 2 * DAY_MS
+    store.send("m1", collapse_key="here", ttl={"seconds": 2 * DAY_MS // 1_000})
     store.send("m2")
     store.acknowledge(nacks=(1,) * 20 + (2,) * 20)
     store.send("m3", collapse_key="here")
@@ -191,7 +192,7 @@ def test_dead_letters_are_queued_again(store: MessageStore) -> None:
     response = store.redrive()
     assert (response.redriven, response.left) == (2, 0)
     assert [(q.seq, q.message.message_id) for q in store.live()] == [(3, "m3"), (4, "m1"), (5, "m2")]
-    assert store.live()[1].entry.expire_ms == store.now_ms + 30 * DAY_MS
+    assert [each.entry.expire_ms for each in store.live()[1:]] == [expire_ms, expire_ms + 28 * DAY_MS]
     assert store.dead_seqs() == []
     assert store.queue().dead == 2
     assert not store.live()[1].entry.reason

@@ -155,15 +155,16 @@ def test_scheduled_dead_and_redriven_copies_are_found(store) -> None:
     assert queued(store, "bob", "tv")[20:] == [("deleted", b""), (None, b"new")]
 
 
-def test_a_blocked_sender_changes_nothing_and_cannot_tell(store) -> None:
+def test_a_blocked_sender_deletes_but_does_not_edit_and_cannot_tell(store) -> None:
     store.remove_device("ada", "web")
     store.send("m", payload=b"old")
     store.block("bob", "ada")
     revision = store.machine.revision
     assert edit(store).HasField("edit_time")
+    assert queued(store, "bob", "phone") == [(None, b"old")]
     assert delete(store).deleted
     assert store.machine.revision == revision + 2
-    assert queued(store, "bob", "phone") == [(None, b"old")]
+    assert queued(store, "bob", "phone") == [("deleted", b"")]
 
 
 def test_a_group_edit_shares_one_body_and_skips_later_members(store) -> None:
@@ -179,7 +180,8 @@ def test_an_edit_cannot_exceed_the_quota(store, monkeypatch) -> None:
     store.send("m", payload=b"old")
     monkeypatch.setattr(queues, "BYTES_MAX", 300)
     edit(store, payload=bytes(100))
-    assert queued(store, "bob", "phone") == [(None, b"old")]
+    assert queued(store, "bob", "phone") == [(None, b"old"), ("synchronize", b"")]
+    monkeypatch.undo()
 
 
 def test_membership_events_are_ordered_with_the_messages(store) -> None:

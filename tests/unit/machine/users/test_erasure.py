@@ -48,8 +48,10 @@ def live_a_life(store: MessageStore, lease_id: int) -> None:
 
 
 def state_of_others(store: MessageStore) -> dict[bytes, bytes]:
-    """Without what an erasure may leave: audit entries, and the memory for duplicates, which names nobody."""
-    return {key: row for key, row in store.rows().items() if key[:1] not in (b"\x05", b"\x07")}
+    """Without what an erasure may leave: audit entries, and deduplication and revocation records, which name
+    nobody."""
+    kept = (b"\x05", b"\x07", keys.REVOCATION, keys.REVOCATION_INDEX)
+    return {key: row for key, row in store.rows().items() if not key.startswith(kept)}
 
 
 def test_the_state_is_as_if_the_user_had_never_been() -> None:

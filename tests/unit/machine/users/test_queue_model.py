@@ -103,6 +103,7 @@ class Queue:
         for seq, message in list(self.live.items()):
             if message.expire_ms <= clock_ms:
                 self.take(seq, "expired")
+        self.dead = {seq: each for seq, each in self.dead.items() if each.expire_ms > clock_ms}
 
 
 class QueueMachine(RuleBasedStateMachine):
@@ -229,7 +230,7 @@ class QueueMachine(RuleBasedStateMachine):
         receipt = message_pb2.Receipt(user_id=device[0], device_id=device[1], message_ids=message_ids)
         receipt.acknowledge_time.FromMilliseconds(self.store.now_ms)
         message_id = f"receipt-{self.store.machine.revision}"
-        message = Held(message_id, 256 + receipt.ByteSize(), 0, "", "")
+        message = Held(message_id, 256 + 2 * receipt.ByteSize(), 0, "", "")
         for target, model in self.model.items():
             if target[0] == sender_id and model.has_room(message.size_bytes):
                 model.append(message, self.store.now_ms)
@@ -278,7 +279,7 @@ class QueueMachine(RuleBasedStateMachine):
         for seq in chosen:
             if not model.has_room(model.dead[seq].size_bytes):
                 break
-            model.append(replace(model.dead.pop(seq), expire_ms=0, collapse_key=""), self.store.now_ms)
+            model.append(replace(model.dead.pop(seq), collapse_key=""), self.store.now_ms)
             redriven += 1
         assert (answer.redriven, answer.left) == (redriven, len(chosen) - redriven)
         model.settle()

@@ -235,7 +235,6 @@ def test_a_scheduled_message_is_queued_when_it_is_due(store: MessageStore) -> No
     assert response.outcome == SCHEDULED
     assert results(response) == [("phone", 0, False), ("laptop", 0, False)]
     store.send("m2")
-    store.block("bob", "ada")
     store.pass_time(MINUTE_MS - 1)
     assert store.ids() == ["m2"]
     store.pass_time(1)

@@ -1,0 +1,134 @@
+"""Former members of groups, whose queues and devices a deletion must still reach.
+
+    04 <S> 02 <group> 00 l <user>       the join and leave revision of each ended membership, oldest first
+    04 <S> 01 <user> 00 l <group>       when the user's timer fires, and the last such join revision
+
+Both rows are deleted with the user or the group, or by the user's timer once every message that they received
+has expired (`memberships`).
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Sequence
+
+from kvraft.api.limits import AHEAD_MS_MAX
+from kvraft.machine import features
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import effects, keys, timers
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+
+TAG = b"l"
+"""Of both rows, and the kind of the timer."""
+KEPT_MS = AHEAD_MS_MAX
+"""The longest TTL."""
+MEMBERSHIPS_MAX = 16
+"""Per group and user. Beyond it, the two oldest are merged."""
+_PAIR = struct.Struct(">QQ")
+
+
+def _group_key(group_id: str, user_id: str = "") -> bytes:
+    return keys.group_key(group_id) + TAG + user_id.encode()
+
+
+def _user_key(user_id: str, group_id: str) -> bytes:
+    return keys.user_key(user_id) + TAG + group_id.encode()
+
+
+def decode_memberships(row: bytes | None) -> list[tuple[int, int]]:
+    """Returns the join and leave revisions in a group's row. Raises struct.error."""
+    return list(_PAIR.iter_unpack(row or b""))
+
+
+def _store(space: UserSpace, row_key: bytes, memberships: list[tuple[int, int]]) -> None:
+    previous, row = space.get(row_key), b"".join(_PAIR.pack(*each) for each in memberships)
+    if row and row != previous:
+        space.put(row_key, row, previous)
+    elif not row and previous is not None:
+        space.delete(row_key, previous)
+
+
+def add_to_group(space: UserSpace, group_id: str, user_id: str, join_revision: int) -> None:
+    """Records that a membership ends with this command."""
+    if space.level >= features.MESSAGE_LIFETIME:
+        row_key = _group_key(group_id, user_id)
+        ended = [*decode_memberships(space.get(row_key)), (join_revision, space.revision)]
+        if len(ended) > MEMBERSHIPS_MAX:
+            ended[:2] = [(ended[0][0], ended[1][1])]
+        _store(space, row_key, ended)
+
+
+def remove_from_group(space: UserSpace, group_id: str, user_id: str, join_revision: int) -> None:
+    """Forgets a user's ended memberships, up to the one that began at `join_revision`."""
+    row_key = _group_key(group_id, user_id)
+    _store(
+        space, row_key, [each for each in decode_memberships(space.get(row_key)) if each[0] > join_revision]
+    )
+
+
+def remove_all(space: UserSpace, group_id: str) -> None:
+    """Forgets the former members of a deleted group."""
+    prefix = _group_key(group_id)
+    rows = list(space.state.scan(prefix, prefix_end(prefix)))
+    for row in rows:
+        space.delete(*row)
+    user_ids = [keys.last_part(row_key, prefix) for row_key, _ in rows]
+    effects.send(space, group_id, user_ids, Effect(space, "group_deleted", group_id))
+
+
+@effects.handler("group_deleted")
+def _group_deleted(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    for user_id in user_ids:
+        if has_left(space.state, user_id, effect.body):
+            take_from_user(space, user_id, effect.body)
+
+
+def members_at(space: UserSpace, group_id: str, revision: int) -> list[str]:
+    """Returns the users who were members at a revision, and have left since. Some may have rejoined."""
+    prefix, user_ids = _group_key(group_id), []
+    for row_key, row in space.state.scan(prefix, prefix_end(prefix)):
+        space.looked_at += 1
+        if any(joined < revision < left for joined, left in decode_memberships(row)):
+            user_ids.append(keys.last_part(row_key, prefix))
+    return user_ids
+
+
+def deadline(row: bytes) -> int:
+    """Returns when the timer of a user's row fires. Raises struct.error."""
+    return int(_PAIR.unpack(row)[0])
+
+
+def add_to_user(space: UserSpace, user_id: str, group_id: str, join_revision: int) -> None:
+    """Records that a user has left a group."""
+    if space.level >= features.MESSAGE_LIFETIME:
+        row_key, due_ms = _user_key(user_id, group_id), space.clock_ms + KEPT_MS
+        if (previous := space.get(row_key)) is not None:
+            timers.delete(space, deadline(previous), TAG, row_key)
+        space.put(row_key, _PAIR.pack(due_ms, join_revision), previous)
+        timers.put(space, due_ms, TAG, row_key)
+
+
+def take_from_user(space: UserSpace, user_id: str, group_id: str) -> int:
+    """Deletes a user's row, and its timer unless that has fired. Returns the join revision."""
+    row_key = _user_key(user_id, group_id)
+    row = space.get(row_key)
+    assert row is not None, f"row {row_key.hex()} is missing"
+    due_ms, join_revision = _PAIR.unpack(row)
+    if space.get(timers.key(due_ms, TAG, row_key)) is not None:
+        timers.delete(space, due_ms, TAG, row_key)
+    space.delete(row_key, row)
+    return int(join_revision)
+
+
+def has_left(state: StateReader, user_id: str, group_id: str) -> bool:
+    """Returns whether a user is recorded as a former member."""
+    return state.get(_user_key(user_id, group_id)) is not None
+
+
+def of_user(state: StateReader, user_id: str) -> Iterator[tuple[str, int]]:
+    """Yields the ID of each group that a user has left, and when."""
+    start, end = keys.of_user_range(user_id, TAG)
+    for row_key, row in state.scan(start, end):
+        yield keys.last_part(row_key, start), deadline(row) - KEPT_MS

@@ -1,0 +1,135 @@
+"""Applies an edit or a deletion (`edits`) to the history and queues of users.
+
+Each device also receives an event, because a copy that is still queued may already have been delivered. A
+queue holds only the last `edited` event of a message, and none once the message is deleted. A user who blocks
+the sender gets deletions, but no edits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from kvraft.api.limits import DEVICES_MAX
+from kvraft.machine import features, work
+from kvraft.machine.plain import outgoing
+from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.rows import Device, devices_of
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import departures
+from kvraft.machine.users.history import history, history_rows, revisions, versions
+from kvraft.machine.users.messages import device_payloads
+from kvraft.machine.users.queues import queued_copies, queues
+from kvraft.machine.users.queues.open_queue import new_entry
+from kvraft.machine.users.queues.queued_copies import Copy, Search, Versions
+from kvraft.v1 import contact_pb2
+from kvraft.v1.message_pb2 import Message
+
+
+def work_ahead(space: UserSpace, user_ids: Sequence[str]) -> int:
+    """Returns the work to announce before a change for these users (`registry.Steps`)."""
+    for_queues = work.ahead_for_queues(2 * DEVICES_MAX * len(user_ids))  # the copies and the event
+    return for_queues + queued_copies.search_work(space.state, user_ids)
+
+
+@effects.handler("change", for_users=True)
+def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+    """Changes the copies of these users and queues the event, which describes the change completely."""
+    event = Message.FromString(effect.message.encoded)
+    named = ((row.key.decode().partition("\0"), row.value) for row in effect.body.payloads)
+    payloads = {(user_id, device_id): payload for (user_id, _, device_id), payload in named}
+    target, is_edit = revisions.target_of(event), event.event.HasField("edited")
+    if event.group_id and not is_edit:
+        # `incarnations` recognizes the new owner of a reused ID only while they are a member.
+        former = [
+            each for each in effect.erased_ids if departures.has_left(space.state, each, event.group_id)
+        ]
+        user_ids = [*user_ids, *former]
+    blockers = {each for each in user_ids if blocks.rejects(space.state, each, event)}
+    skipped = blockers if is_edit or space.level < features.MESSAGE_LIFETIME else set()
+    for user_id in user_ids:
+        _change_history(space, user_id, event, effect.revision, is_skipped=user_id in skipped)
+        yield 0
+    search = Search(space, target.revision, event.sender_id, target.message_id, effect.body.accept_ms)
+    found: dict[Device, Versions] = {}
+    # The sending device has a copy only of a message to its own user.
+    for device in [
+        each for user_id in user_ids if user_id not in skipped for each in devices_of(space.state, user_id)
+    ]:
+        found[device] = yield from search.find(*device)
+        yield 0
+    yield from _change_versions(space, event, list(found.values()), payloads)
+    unaware = {each for each in blockers if not _has_blocked_since(space, each, event, effect.body.accept_ms)}
+    notified = [
+        device
+        for device, held in found.items()
+        if device != (event.sender_id, event.sender_device_id)
+        and _may_have_seen(held, effect.body.due_ms <= space.clock_ms and device[0] not in unaware)
+    ]
+    order = fanout.Order()
+    if is_edit and space.level >= features.MESSAGE_LIFETIME:
+        # The command may not know the TTL of an old message, but its copies do.
+        times = [effect.body.expire_ms, *(each.copy.entry.expire_ms for each in found.values() if each.copy)]
+        order.expire_ms = min([each for each in times if each > space.clock_ms], default=times[0])
+        order.collapse_key = search.edit_key
+    for batch in [[each] for each in notified if each in payloads] if payloads else [notified]:
+        own = device_payloads.with_payload(effect.message, payloads[batch[0]]) if payloads else effect.message
+        space.looked_at += len(batch)
+        accepting, full = yield from fanout.open_for(space, batch, own)
+        yield from fanout.enqueue(space, Effect(space, "enqueue", order, own), accepting, full)
+
+
+def _change_history(
+    space: UserSpace, user_id: str, event: Message, revision: int, *, is_skipped: bool
+) -> None:
+    if not event.group_id:
+        peer_id = event.user_id if user_id == event.sender_id else event.sender_id
+        if not is_skipped:
+            revisions.change_entry(space, history_rows.direct(user_id, peer_id), event)
+    elif event.event.HasField("deleted"):
+        history.note_deletion_in_view(space, user_id, event.group_id, event.event.deleted.revision)
+    else:
+        versions.note_edit(space, user_id, event, revision)
+
+
+def _has_blocked_since(space: UserSpace, user_id: str, event: Message, accept_ms: int) -> bool:
+    """A blocked sender must not reach a user by sending messages and deleting them."""
+    block = contact_pb2.BlockedUser.FromString(space.get(keys.blocked_key(user_id, event.sender_id)) or b"")
+    return block.block_time.ToMilliseconds() > accept_ms
+
+
+def _may_have_seen(held: Versions, without_copy: bool) -> bool:
+    return without_copy if held.copy is None else not held.copy.is_scheduled
+
+
+def _change_versions(
+    space: UserSpace, event: Message, found: list[Versions], payloads: Mapping[Device, bytes]
+) -> Iterator[int]:
+    """Removes the `edited` events, rewrites or removes the copies, and closes the queues that changed."""
+    is_edit = event.event.HasField("edited")
+    edited: list[Copy] = []
+    for held in found:
+        removed = list(held.edits.values())
+        if held.copy is not None:
+            (edited if is_edit else removed).append(held.copy)
+        for each in removed:
+            each.remove(space, is_superseded=is_edit)
+        if removed and not (is_edit and held.copy):
+            held.queue.close()
+        yield 0
+    with_edits = {each.queue for each in found if each.edits}
+    # The copies of a group message keep sharing one body.
+    for batch in [edited] if event.group_id and edited else [[copy] for copy in edited]:
+        original = queues.message_of(space.state, batch[0].entry)
+        original.payload = payloads.get(batch[0].device, event.payload)
+        original.edit_time.CopyFrom(event.edit_time)
+        message = outgoing(original)
+        fits = [copy.fits(queues.size_of(message)) for copy in batch]
+        content = new_entry(space, message, sum(fits)) if any(fits) else None
+        for copy, is_fitting in zip(batch, fits, strict=True):
+            if is_fitting and content is not None:
+                copy.replace(space, content)
+            if is_fitting or copy.queue in with_edits:
+                copy.queue.close()
+            yield 0

@@ -1,0 +1,25 @@
+"""The checks of a scheduled message when it is due."""
+
+from __future__ import annotations
+
+from kvraft.machine import features
+from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow
+
+
+def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
+    """Returns whether the user blocks the sender or has left the group, or the sender has been erased."""
+    if space.level < features.MESSAGE_LIFETIME:
+        return False
+    state, message = space.state, queues.message_of(space.state, entry)
+    if message.group_id:
+        joined = state.get(keys.user_group_key(user_id, message.group_id))
+        if joined is None or int.from_bytes(joined) > entry.revision:
+            return True
+    return blocks.rejects(state, user_id, message) or revocations.is_erased_since(
+        state, message.sender_id, entry.accept_ms, entry.revision
+    )
