@@ -62,8 +62,6 @@ _LONG_POLLS = (
     change_pb2.LeaseChangesRequest,
 )
 _PUSH_FEED = (push_pb2.LeasePushEntriesRequest, push_pb2.AcknowledgePushEntriesRequest)
-_OF_SUBSCRIPTIONS = (message_pb2.UpdateSubscriptionRequest, message_pb2.DeleteSubscriptionRequest)
-"""Only their own RPCs wait for all cells."""
 _AUTH = "/kvraft.v1.AuthService/"
 """Only cell 0 applies its writes."""
 _OF_MANY_USERS = (session_pb2.GetPresenceRequest, message_pb2.BatchSendMessagesRequest)
@@ -408,7 +406,6 @@ def _fits_pipeline(request: Any) -> bool:
         and not _is_ephemeral(request)
         and not is_long_poll(request)
         and type(request) is not session_pb2.RevokeSessionsRequest  # takes up to a second
-        and not isinstance(request, _OF_SUBSCRIPTIONS)
         and request.ByteSize() <= TOGETHER_BYTES_MAX
     )
 

@@ -91,7 +91,7 @@ class ClientPort:
             "HistoryService": HistoryServicer(node, headers),
             "SettingsService": SettingsServicer(node, headers),
             "PushService": PushServicer(node, headers, writes),
-            "ChangeService": ChangeServicer(node, headers, writes),
+            "ChangeService": ChangeServicer(node, headers),
             "MediaService": self.media,
             "AuthService": AuthServicer(node, headers, self.authority),
             "AdminService": AdminServicer(

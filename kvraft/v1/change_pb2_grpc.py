@@ -38,13 +38,13 @@ class ChangeServiceStub:
         """
         self.UpdateSubscription = channel.unary_unary(
                 '/kvraft.v1.ChangeService/UpdateSubscription',
-                request_serializer=kvraft_dot_v1_dot_message__pb2.UpdateSubscriptionRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_message__pb2.UpdateSubscriptionResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_change__pb2.UpdateSubscriptionRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_change__pb2.UpdateSubscriptionResponse.FromString,
                 _registered_method=True)
         self.DeleteSubscription = channel.unary_unary(
                 '/kvraft.v1.ChangeService/DeleteSubscription',
-                request_serializer=kvraft_dot_v1_dot_message__pb2.DeleteSubscriptionRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_message__pb2.DeleteSubscriptionResponse.FromString,
+                request_serializer=kvraft_dot_v1_dot_change__pb2.DeleteSubscriptionRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_change__pb2.DeleteSubscriptionResponse.FromString,
                 _registered_method=True)
         self.ListSubscriptions = channel.unary_unary(
                 '/kvraft.v1.ChangeService/ListSubscriptions',
@@ -113,13 +113,13 @@ def add_ChangeServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'UpdateSubscription': grpc.unary_unary_rpc_method_handler(
                     servicer.UpdateSubscription,
-                    request_deserializer=kvraft_dot_v1_dot_message__pb2.UpdateSubscriptionRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_message__pb2.UpdateSubscriptionResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_change__pb2.UpdateSubscriptionRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_change__pb2.UpdateSubscriptionResponse.SerializeToString,
             ),
             'DeleteSubscription': grpc.unary_unary_rpc_method_handler(
                     servicer.DeleteSubscription,
-                    request_deserializer=kvraft_dot_v1_dot_message__pb2.DeleteSubscriptionRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_message__pb2.DeleteSubscriptionResponse.SerializeToString,
+                    request_deserializer=kvraft_dot_v1_dot_change__pb2.DeleteSubscriptionRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_change__pb2.DeleteSubscriptionResponse.SerializeToString,
             ),
             'ListSubscriptions': grpc.unary_unary_rpc_method_handler(
                     servicer.ListSubscriptions,
@@ -163,8 +163,8 @@ class ChangeService:
             request,
             target,
             '/kvraft.v1.ChangeService/UpdateSubscription',
-            kvraft_dot_v1_dot_message__pb2.UpdateSubscriptionRequest.SerializeToString,
-            kvraft_dot_v1_dot_message__pb2.UpdateSubscriptionResponse.FromString,
+            kvraft_dot_v1_dot_change__pb2.UpdateSubscriptionRequest.SerializeToString,
+            kvraft_dot_v1_dot_change__pb2.UpdateSubscriptionResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -190,8 +190,8 @@ class ChangeService:
             request,
             target,
             '/kvraft.v1.ChangeService/DeleteSubscription',
-            kvraft_dot_v1_dot_message__pb2.DeleteSubscriptionRequest.SerializeToString,
-            kvraft_dot_v1_dot_message__pb2.DeleteSubscriptionResponse.FromString,
+            kvraft_dot_v1_dot_change__pb2.DeleteSubscriptionRequest.SerializeToString,
+            kvraft_dot_v1_dot_change__pb2.DeleteSubscriptionResponse.FromString,
             options,
             channel_credentials,
             insecure,

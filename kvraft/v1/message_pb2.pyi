@@ -1208,38 +1208,6 @@ class ChangeBatch(_message.Message):
     attempt: int
     def __init__(self, partition: _Optional[int] = ..., lease_revision: _Optional[int] = ..., events: _Optional[_Iterable[_Union[ChangeEvent, _Mapping]]] = ..., attempt: _Optional[int] = ...) -> None: ...
 
-class UpdateSubscriptionRequest(_message.Message):
-    __slots__ = ("subscription", "request_id")
-    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    subscription: Subscription
-    request_id: _common_pb2.RequestId
-    def __init__(self, subscription: _Optional[_Union[Subscription, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class UpdateSubscriptionResponse(_message.Message):
-    __slots__ = ("header", "subscription")
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    subscription: Subscription
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., subscription: _Optional[_Union[Subscription, _Mapping]] = ...) -> None: ...
-
-class DeleteSubscriptionRequest(_message.Message):
-    __slots__ = ("subscription", "request_id")
-    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    subscription: str
-    request_id: _common_pb2.RequestId
-    def __init__(self, subscription: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
-
-class DeleteSubscriptionResponse(_message.Message):
-    __slots__ = ("header", "deleted")
-    HEADER_FIELD_NUMBER: _ClassVar[int]
-    DELETED_FIELD_NUMBER: _ClassVar[int]
-    header: _common_pb2.ResponseHeader
-    deleted: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
-
 class AcknowledgeChangesRequest(_message.Message):
     __slots__ = ("subscription", "results", "request_id")
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
@@ -1267,6 +1235,30 @@ class AcknowledgeChangesResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     acknowledged: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ...) -> None: ...
+
+class UpdateSubscriptionCommand(_message.Message):
+    __slots__ = ("subscription",)
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    subscription: Subscription
+    def __init__(self, subscription: _Optional[_Union[Subscription, _Mapping]] = ...) -> None: ...
+
+class UpdateSubscriptionResult(_message.Message):
+    __slots__ = ("subscription",)
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    subscription: Subscription
+    def __init__(self, subscription: _Optional[_Union[Subscription, _Mapping]] = ...) -> None: ...
+
+class DeleteSubscriptionCommand(_message.Message):
+    __slots__ = ("subscription",)
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    subscription: str
+    def __init__(self, subscription: _Optional[str] = ...) -> None: ...
+
+class DeleteSubscriptionResult(_message.Message):
+    __slots__ = ("deleted",)
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    deleted: bool
+    def __init__(self, deleted: _Optional[bool] = ...) -> None: ...
 
 class LeaseChangesCommand(_message.Message):
     __slots__ = ("subscription", "max_events", "lease_ms")

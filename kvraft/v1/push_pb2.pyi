@@ -82,13 +82,13 @@ from kvraft.v1.message_pb2 import ForgetMediaResponse as ForgetMediaResponse
 from kvraft.v1.message_pb2 import Subscription as Subscription
 from kvraft.v1.message_pb2 import ChangeEvent as ChangeEvent
 from kvraft.v1.message_pb2 import ChangeBatch as ChangeBatch
-from kvraft.v1.message_pb2 import UpdateSubscriptionRequest as UpdateSubscriptionRequest
-from kvraft.v1.message_pb2 import UpdateSubscriptionResponse as UpdateSubscriptionResponse
-from kvraft.v1.message_pb2 import DeleteSubscriptionRequest as DeleteSubscriptionRequest
-from kvraft.v1.message_pb2 import DeleteSubscriptionResponse as DeleteSubscriptionResponse
 from kvraft.v1.message_pb2 import AcknowledgeChangesRequest as AcknowledgeChangesRequest
 from kvraft.v1.message_pb2 import ChangeResult as ChangeResult
 from kvraft.v1.message_pb2 import AcknowledgeChangesResponse as AcknowledgeChangesResponse
+from kvraft.v1.message_pb2 import UpdateSubscriptionCommand as UpdateSubscriptionCommand
+from kvraft.v1.message_pb2 import UpdateSubscriptionResult as UpdateSubscriptionResult
+from kvraft.v1.message_pb2 import DeleteSubscriptionCommand as DeleteSubscriptionCommand
+from kvraft.v1.message_pb2 import DeleteSubscriptionResult as DeleteSubscriptionResult
 from kvraft.v1.message_pb2 import LeaseChangesCommand as LeaseChangesCommand
 from kvraft.v1.message_pb2 import LeaseChangesResult as LeaseChangesResult
 from kvraft.v1.message_pb2 import ContentType as ContentType

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,8 +19,8 @@ from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import change_pb2, message_pb2
 
 _SERVICE = "/kvraft.v1.ChangeService/"
-_UPDATE = Method(f"{_SERVICE}UpdateSubscription", message_pb2.UpdateSubscriptionResponse.FromString)
-_DELETE = Method(f"{_SERVICE}DeleteSubscription", message_pb2.DeleteSubscriptionResponse.FromString)
+_UPDATE = Method(f"{_SERVICE}UpdateSubscription", change_pb2.UpdateSubscriptionResponse.FromString)
+_DELETE = Method(f"{_SERVICE}DeleteSubscription", change_pb2.DeleteSubscriptionResponse.FromString)
 _LIST = Method(f"{_SERVICE}ListSubscriptions", change_pb2.ListSubscriptionsResponse.FromString)
 _LEASE = Method(f"{_SERVICE}LeaseChanges", change_pb2.LeaseChangesResponse.FromString)
 
@@ -241,15 +240,14 @@ class Changes:
         if max_age_s is not None:
             check_number("max_age_s", max_age_s, 1, CHANGE_AGE_MS_MAX // 1000)
             subscription.max_age.FromMilliseconds(round(max_age_s * 1000))
-        request = message_pb2.UpdateSubscriptionRequest(subscription=subscription)
-        response = await self._failover.attempts(repeatable=True).call(_UPDATE, request)
+        request = change_pb2.UpdateSubscriptionRequest(subscription=subscription)
+        response = await self._failover.call(_UPDATE, request)
         return SubscribeResult(Header.of(response.header), Subscription.of(response.subscription))
 
     async def unsubscribe(self, name: str) -> UnsubscribeResult:
         """Deletes a subscription and its events, if it exists."""
-        request = message_pb2.DeleteSubscriptionRequest(subscription=name)
-        request.request_id.idempotency_key = secrets.token_bytes(16)
-        response = await self._failover.attempts(repeatable=True).call(_DELETE, request)
+        request = change_pb2.DeleteSubscriptionRequest(subscription=name)
+        response = await self._failover.call(_DELETE, request)
         return UnsubscribeResult(Header.of(response.header), response.deleted)
 
     async def subscriptions(self) -> SubscriptionList:

@@ -13,8 +13,8 @@ from kvraft.rpc.users.receive_requests import PULL_WAIT_S_MAX
 from kvraft.v1 import change_pb2, message_pb2
 
 
-@validator(message_pb2.UpdateSubscriptionRequest)
-def check_update(request: message_pb2.UpdateSubscriptionRequest) -> None:
+@validator(message_pb2.UpdateSubscriptionCommand)
+def check_update(request: message_pb2.UpdateSubscriptionCommand) -> None:
     """Checks an UpdateSubscription."""
     subscription = request.subscription
     check_id("subscription.name", subscription.name, NAME_BYTES_MAX)
@@ -28,8 +28,8 @@ def check_update(request: message_pb2.UpdateSubscriptionRequest) -> None:
         check_duration("subscription.max_age", subscription.max_age, 1, CHANGE_AGE_MS_MAX // 1_000)
 
 
-@validator(message_pb2.DeleteSubscriptionRequest)
-def check_delete(request: message_pb2.DeleteSubscriptionRequest) -> None:
+@validator(message_pb2.DeleteSubscriptionCommand)
+def check_delete(request: message_pb2.DeleteSubscriptionCommand) -> None:
     """Checks a DeleteSubscription."""
     check_id("subscription", request.subscription, NAME_BYTES_MAX)
 

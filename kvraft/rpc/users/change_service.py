@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 from google.protobuf.message import Message
@@ -19,15 +18,14 @@ from kvraft.internal.v1.row_pb2 import SubscriptionsRow
 from kvraft.machine.results import UserDataResult
 from kvraft.machine.users.changes import backlog, change_rows, subscriptions
 from kvraft.machine.users.core import keys
-from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
-from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.meters import idle
 from kvraft.rpc.users import feed_polling
-from kvraft.rpc.users.change_requests import check_lease
+from kvraft.rpc.users.change_requests import check_delete, check_lease, check_update
 from kvraft.rpc.users.user_service import UserService
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import change_pb2, message_pb2
+from kvraft.v1.common_pb2 import ResponseHeader
 
 COPY_WAIT_S = 3.0
 """How long a change of subscriptions waits for the other cells to copy it."""
@@ -36,27 +34,25 @@ COPY_WAIT_S = 3.0
 class ChangeServicer(UserService):
     """Serves the change feed of one node."""
 
-    def __init__(
-        self, node: Serving, headers: ResponseHeaders, write: Callable[[Message], Awaitable[Any]]
-    ) -> None:
-        """`write` serves requests that are one command of the log."""
-        super().__init__(node, headers)
-        self._write = write
-
     async def UpdateSubscription(
-        self, request: message_pb2.UpdateSubscriptionRequest, _context: Context
-    ) -> message_pb2.UpdateSubscriptionResponse:
-        response: message_pb2.UpdateSubscriptionResponse = await self._write(request)
+        self, request: change_pb2.UpdateSubscriptionRequest, _context: Context
+    ) -> change_pb2.UpdateSubscriptionResponse:
+        command = message_pb2.UpdateSubscriptionCommand(subscription=request.subscription)
+        command.DiscardUnknownFields()
+        check_update(command)
+        header, result = await self._write("update_subscription", command)
         if lagging := await self._await_copies():
             raise errors.outcome_unknown(f"cells {lagging} do not record for the subscription yet")
-        return response
+        return change_pb2.UpdateSubscriptionResponse(header=header, subscription=result.subscription)
 
     async def DeleteSubscription(
-        self, request: message_pb2.DeleteSubscriptionRequest, _context: Context
-    ) -> message_pb2.DeleteSubscriptionResponse:
-        response: message_pb2.DeleteSubscriptionResponse = await self._write(request)
+        self, request: change_pb2.DeleteSubscriptionRequest, _context: Context
+    ) -> change_pb2.DeleteSubscriptionResponse:
+        command = message_pb2.DeleteSubscriptionCommand(subscription=request.subscription)
+        check_delete(command)
+        header, result = await self._write("delete_subscription", command)
         await self._await_copies()  # an unavailable cell learns of it when it returns
-        return response
+        return change_pb2.DeleteSubscriptionResponse(header=header, deleted=result.deleted)
 
     async def ListSubscriptions(
         self, _request: change_pb2.ListSubscriptionsRequest, _context: Context
@@ -95,7 +91,6 @@ class ChangeServicer(UserService):
             max_events=request.max_events,
             lease_ms=request.lease_duration.ToMilliseconds(),
         )
-        command = Command(user_data={"lease_changes": leasing}).SerializeToString()
 
         def ready(state: StateReader) -> feed_polling.Range:
             if (subscription := subscriptions.find(state, request.subscription)) is None:
@@ -103,20 +98,22 @@ class ChangeServicer(UserService):
             return change_rows.pending_range(subscription.id, is_leased=False)
 
         async def lease() -> change_pb2.LeaseChangesResponse | None:
-            answer = await self._node.write(command, grows_state=False)
-            result = answer.result.response if isinstance(answer.result, UserDataResult) else None
-            assert isinstance(result, message_pb2.LeaseChangesResult), answer
-            header = self._headers.at(answer.revision)
-            return (
-                change_pb2.LeaseChangesResponse(header=header, batches=result.batches)
-                if result.batches
-                else None
-            )
+            header, result = await self._write("lease_changes", leasing)
+            batches = result.batches
+            return change_pb2.LeaseChangesResponse(header=header, batches=batches) if batches else None
 
         leased = await feed_polling.poll(
             self._node, ready, lease, wait_s=request.wait.ToMilliseconds() / 1_000
         )
         return leased or change_pb2.LeaseChangesResponse(header=self._header())
+
+    async def _write(self, kind: str, command: Message) -> tuple[ResponseHeader, Any]:
+        """Proposes an internal command, and returns its result. Raises RequestError."""
+        answer = await self._node.write(
+            Command(user_data={kind: command}).SerializeToString(), grows_state=False
+        )
+        assert isinstance(answer.result, UserDataResult), answer
+        return self._headers.at(answer.revision), answer.result.response
 
     async def _await_copies(self) -> list[int]:
         """Waits until all cells have the subscriptions of cell 0. Returns the cells that still do not."""

@@ -29,6 +29,208 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Request for UpdateSubscription.
+type UpdateSubscriptionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subscription. Unset options get their defaults.
+	Subscription  *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateSubscriptionRequest) Reset() {
+	*x = UpdateSubscriptionRequest{}
+	mi := &file_kvraft_v1_change_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateSubscriptionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateSubscriptionRequest) ProtoMessage() {}
+
+func (x *UpdateSubscriptionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_change_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateSubscriptionRequest.ProtoReflect.Descriptor instead.
+func (*UpdateSubscriptionRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *UpdateSubscriptionRequest) GetSubscription() *Subscription {
+	if x != nil {
+		return x.Subscription
+	}
+	return nil
+}
+
+// Response from UpdateSubscription.
+type UpdateSubscriptionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the change.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The subscription, with its defaults filled in.
+	Subscription  *Subscription `protobuf:"bytes,2,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateSubscriptionResponse) Reset() {
+	*x = UpdateSubscriptionResponse{}
+	mi := &file_kvraft_v1_change_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateSubscriptionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateSubscriptionResponse) ProtoMessage() {}
+
+func (x *UpdateSubscriptionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_change_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateSubscriptionResponse.ProtoReflect.Descriptor instead.
+func (*UpdateSubscriptionResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UpdateSubscriptionResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *UpdateSubscriptionResponse) GetSubscription() *Subscription {
+	if x != nil {
+		return x.Subscription
+	}
+	return nil
+}
+
+// Request for DeleteSubscription.
+type DeleteSubscriptionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the subscription.
+	Subscription  string `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSubscriptionRequest) Reset() {
+	*x = DeleteSubscriptionRequest{}
+	mi := &file_kvraft_v1_change_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSubscriptionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSubscriptionRequest) ProtoMessage() {}
+
+func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_change_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSubscriptionRequest.ProtoReflect.Descriptor instead.
+func (*DeleteSubscriptionRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DeleteSubscriptionRequest) GetSubscription() string {
+	if x != nil {
+		return x.Subscription
+	}
+	return ""
+}
+
+// Response from DeleteSubscription.
+type DeleteSubscriptionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the change.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Whether the subscription existed.
+	Deleted       bool `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSubscriptionResponse) Reset() {
+	*x = DeleteSubscriptionResponse{}
+	mi := &file_kvraft_v1_change_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSubscriptionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSubscriptionResponse) ProtoMessage() {}
+
+func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_change_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSubscriptionResponse.ProtoReflect.Descriptor instead.
+func (*DeleteSubscriptionResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DeleteSubscriptionResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *DeleteSubscriptionResponse) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
+}
+
 // Request for ListSubscriptions.
 type ListSubscriptionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -38,7 +240,7 @@ type ListSubscriptionsRequest struct {
 
 func (x *ListSubscriptionsRequest) Reset() {
 	*x = ListSubscriptionsRequest{}
-	mi := &file_kvraft_v1_change_proto_msgTypes[0]
+	mi := &file_kvraft_v1_change_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -50,7 +252,7 @@ func (x *ListSubscriptionsRequest) String() string {
 func (*ListSubscriptionsRequest) ProtoMessage() {}
 
 func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_change_proto_msgTypes[0]
+	mi := &file_kvraft_v1_change_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -63,7 +265,7 @@ func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{0}
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{4}
 }
 
 // Response from ListSubscriptions.
@@ -81,7 +283,7 @@ type ListSubscriptionsResponse struct {
 
 func (x *ListSubscriptionsResponse) Reset() {
 	*x = ListSubscriptionsResponse{}
-	mi := &file_kvraft_v1_change_proto_msgTypes[1]
+	mi := &file_kvraft_v1_change_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -93,7 +295,7 @@ func (x *ListSubscriptionsResponse) String() string {
 func (*ListSubscriptionsResponse) ProtoMessage() {}
 
 func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_change_proto_msgTypes[1]
+	mi := &file_kvraft_v1_change_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -106,7 +308,7 @@ func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsResponse.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{1}
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListSubscriptionsResponse) GetHeader() *ResponseHeader {
@@ -149,7 +351,7 @@ type SubscriptionStatus struct {
 
 func (x *SubscriptionStatus) Reset() {
 	*x = SubscriptionStatus{}
-	mi := &file_kvraft_v1_change_proto_msgTypes[2]
+	mi := &file_kvraft_v1_change_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -161,7 +363,7 @@ func (x *SubscriptionStatus) String() string {
 func (*SubscriptionStatus) ProtoMessage() {}
 
 func (x *SubscriptionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_change_proto_msgTypes[2]
+	mi := &file_kvraft_v1_change_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -174,7 +376,7 @@ func (x *SubscriptionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscriptionStatus.ProtoReflect.Descriptor instead.
 func (*SubscriptionStatus) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SubscriptionStatus) GetSubscription() *Subscription {
@@ -229,7 +431,7 @@ type LeaseChangesRequest struct {
 
 func (x *LeaseChangesRequest) Reset() {
 	*x = LeaseChangesRequest{}
-	mi := &file_kvraft_v1_change_proto_msgTypes[3]
+	mi := &file_kvraft_v1_change_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -241,7 +443,7 @@ func (x *LeaseChangesRequest) String() string {
 func (*LeaseChangesRequest) ProtoMessage() {}
 
 func (x *LeaseChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_change_proto_msgTypes[3]
+	mi := &file_kvraft_v1_change_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -254,7 +456,7 @@ func (x *LeaseChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChangesRequest.ProtoReflect.Descriptor instead.
 func (*LeaseChangesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LeaseChangesRequest) GetSubscription() string {
@@ -298,7 +500,7 @@ type LeaseChangesResponse struct {
 
 func (x *LeaseChangesResponse) Reset() {
 	*x = LeaseChangesResponse{}
-	mi := &file_kvraft_v1_change_proto_msgTypes[4]
+	mi := &file_kvraft_v1_change_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -310,7 +512,7 @@ func (x *LeaseChangesResponse) String() string {
 func (*LeaseChangesResponse) ProtoMessage() {}
 
 func (x *LeaseChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_change_proto_msgTypes[4]
+	mi := &file_kvraft_v1_change_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -323,7 +525,7 @@ func (x *LeaseChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChangesResponse.ProtoReflect.Descriptor instead.
 func (*LeaseChangesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_change_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LeaseChangesResponse) GetHeader() *ResponseHeader {
@@ -344,7 +546,17 @@ var File_kvraft_v1_change_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_change_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\x1a\n" +
+	"\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"X\n" +
+	"\x19UpdateSubscriptionRequest\x12;\n" +
+	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"\x8c\x01\n" +
+	"\x1aUpdateSubscriptionResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
+	"\fsubscription\x18\x02 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"?\n" +
+	"\x19DeleteSubscriptionRequest\x12\"\n" +
+	"\fsubscription\x18\x01 \x01(\tR\fsubscription\"i\n" +
+	"\x1aDeleteSubscriptionResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\x1a\n" +
 	"\x18ListSubscriptionsRequest\"\xc5\x01\n" +
 	"\x19ListSubscriptionsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12C\n" +
@@ -364,10 +576,10 @@ const file_kvraft_v1_change_proto_rawDesc = "" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"{\n" +
 	"\x14LeaseChangesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
-	"\abatches\x18\x02 \x03(\v2\x16.kvraft.v1.ChangeBatchR\abatches2\xb9\x04\n" +
+	"\abatches\x18\x02 \x03(\v2\x16.kvraft.v1.ChangeBatchR\abatches2\xbc\x04\n" +
 	"\rChangeService\x12r\n" +
-	"\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x03 \x02(\x03\x90\x02\x02\x12o\n" +
-	"\x12DeleteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\f\xaa\xbb\x18\b\x10\a\x18\x03 \x02(\x03\x12m\n" +
+	"\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x03 \x02(\x03\x90\x02\x02\x12r\n" +
+	"\x12DeleteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x03 \x02(\x03\x90\x02\x02\x12m\n" +
 	"\x11ListSubscriptions\x12#.kvraft.v1.ListSubscriptionsRequest\x1a$.kvraft.v1.ListSubscriptionsResponse\"\r\xaa\xbb\x18\x06\x10\a\x18\x01(\x03\x90\x02\x01\x12`\n" +
 	"\fLeaseChanges\x12\x1e.kvraft.v1.LeaseChangesRequest\x1a\x1f.kvraft.v1.LeaseChangesResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x02 \x02(\x03\x90\x02\x02\x12r\n" +
 	"\x12AcknowledgeChanges\x12$.kvraft.v1.AcknowledgeChangesRequest\x1a%.kvraft.v1.AcknowledgeChangesResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x02 \x02(\x03\x90\x02\x02B3\n" +
@@ -385,48 +597,52 @@ func file_kvraft_v1_change_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_change_proto_rawDescData
 }
 
-var file_kvraft_v1_change_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_kvraft_v1_change_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_kvraft_v1_change_proto_goTypes = []any{
-	(*ListSubscriptionsRequest)(nil),   // 0: kvraft.v1.ListSubscriptionsRequest
-	(*ListSubscriptionsResponse)(nil),  // 1: kvraft.v1.ListSubscriptionsResponse
-	(*SubscriptionStatus)(nil),         // 2: kvraft.v1.SubscriptionStatus
-	(*LeaseChangesRequest)(nil),        // 3: kvraft.v1.LeaseChangesRequest
-	(*LeaseChangesResponse)(nil),       // 4: kvraft.v1.LeaseChangesResponse
-	(*ResponseHeader)(nil),             // 5: kvraft.v1.ResponseHeader
-	(*Subscription)(nil),               // 6: kvraft.v1.Subscription
-	(*durationpb.Duration)(nil),        // 7: google.protobuf.Duration
-	(*ChangeBatch)(nil),                // 8: kvraft.v1.ChangeBatch
-	(*UpdateSubscriptionRequest)(nil),  // 9: kvraft.v1.UpdateSubscriptionRequest
-	(*DeleteSubscriptionRequest)(nil),  // 10: kvraft.v1.DeleteSubscriptionRequest
-	(*AcknowledgeChangesRequest)(nil),  // 11: kvraft.v1.AcknowledgeChangesRequest
-	(*UpdateSubscriptionResponse)(nil), // 12: kvraft.v1.UpdateSubscriptionResponse
-	(*DeleteSubscriptionResponse)(nil), // 13: kvraft.v1.DeleteSubscriptionResponse
+	(*UpdateSubscriptionRequest)(nil),  // 0: kvraft.v1.UpdateSubscriptionRequest
+	(*UpdateSubscriptionResponse)(nil), // 1: kvraft.v1.UpdateSubscriptionResponse
+	(*DeleteSubscriptionRequest)(nil),  // 2: kvraft.v1.DeleteSubscriptionRequest
+	(*DeleteSubscriptionResponse)(nil), // 3: kvraft.v1.DeleteSubscriptionResponse
+	(*ListSubscriptionsRequest)(nil),   // 4: kvraft.v1.ListSubscriptionsRequest
+	(*ListSubscriptionsResponse)(nil),  // 5: kvraft.v1.ListSubscriptionsResponse
+	(*SubscriptionStatus)(nil),         // 6: kvraft.v1.SubscriptionStatus
+	(*LeaseChangesRequest)(nil),        // 7: kvraft.v1.LeaseChangesRequest
+	(*LeaseChangesResponse)(nil),       // 8: kvraft.v1.LeaseChangesResponse
+	(*Subscription)(nil),               // 9: kvraft.v1.Subscription
+	(*ResponseHeader)(nil),             // 10: kvraft.v1.ResponseHeader
+	(*durationpb.Duration)(nil),        // 11: google.protobuf.Duration
+	(*ChangeBatch)(nil),                // 12: kvraft.v1.ChangeBatch
+	(*AcknowledgeChangesRequest)(nil),  // 13: kvraft.v1.AcknowledgeChangesRequest
 	(*AcknowledgeChangesResponse)(nil), // 14: kvraft.v1.AcknowledgeChangesResponse
 }
 var file_kvraft_v1_change_proto_depIdxs = []int32{
-	5,  // 0: kvraft.v1.ListSubscriptionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 1: kvraft.v1.ListSubscriptionsResponse.subscriptions:type_name -> kvraft.v1.SubscriptionStatus
-	6,  // 2: kvraft.v1.SubscriptionStatus.subscription:type_name -> kvraft.v1.Subscription
-	7,  // 3: kvraft.v1.SubscriptionStatus.lag:type_name -> google.protobuf.Duration
-	7,  // 4: kvraft.v1.LeaseChangesRequest.lease_duration:type_name -> google.protobuf.Duration
-	7,  // 5: kvraft.v1.LeaseChangesRequest.wait:type_name -> google.protobuf.Duration
-	5,  // 6: kvraft.v1.LeaseChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	8,  // 7: kvraft.v1.LeaseChangesResponse.batches:type_name -> kvraft.v1.ChangeBatch
-	9,  // 8: kvraft.v1.ChangeService.UpdateSubscription:input_type -> kvraft.v1.UpdateSubscriptionRequest
-	10, // 9: kvraft.v1.ChangeService.DeleteSubscription:input_type -> kvraft.v1.DeleteSubscriptionRequest
-	0,  // 10: kvraft.v1.ChangeService.ListSubscriptions:input_type -> kvraft.v1.ListSubscriptionsRequest
-	3,  // 11: kvraft.v1.ChangeService.LeaseChanges:input_type -> kvraft.v1.LeaseChangesRequest
-	11, // 12: kvraft.v1.ChangeService.AcknowledgeChanges:input_type -> kvraft.v1.AcknowledgeChangesRequest
-	12, // 13: kvraft.v1.ChangeService.UpdateSubscription:output_type -> kvraft.v1.UpdateSubscriptionResponse
-	13, // 14: kvraft.v1.ChangeService.DeleteSubscription:output_type -> kvraft.v1.DeleteSubscriptionResponse
-	1,  // 15: kvraft.v1.ChangeService.ListSubscriptions:output_type -> kvraft.v1.ListSubscriptionsResponse
-	4,  // 16: kvraft.v1.ChangeService.LeaseChanges:output_type -> kvraft.v1.LeaseChangesResponse
-	14, // 17: kvraft.v1.ChangeService.AcknowledgeChanges:output_type -> kvraft.v1.AcknowledgeChangesResponse
-	13, // [13:18] is the sub-list for method output_type
-	8,  // [8:13] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	9,  // 0: kvraft.v1.UpdateSubscriptionRequest.subscription:type_name -> kvraft.v1.Subscription
+	10, // 1: kvraft.v1.UpdateSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,  // 2: kvraft.v1.UpdateSubscriptionResponse.subscription:type_name -> kvraft.v1.Subscription
+	10, // 3: kvraft.v1.DeleteSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	10, // 4: kvraft.v1.ListSubscriptionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 5: kvraft.v1.ListSubscriptionsResponse.subscriptions:type_name -> kvraft.v1.SubscriptionStatus
+	9,  // 6: kvraft.v1.SubscriptionStatus.subscription:type_name -> kvraft.v1.Subscription
+	11, // 7: kvraft.v1.SubscriptionStatus.lag:type_name -> google.protobuf.Duration
+	11, // 8: kvraft.v1.LeaseChangesRequest.lease_duration:type_name -> google.protobuf.Duration
+	11, // 9: kvraft.v1.LeaseChangesRequest.wait:type_name -> google.protobuf.Duration
+	10, // 10: kvraft.v1.LeaseChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 11: kvraft.v1.LeaseChangesResponse.batches:type_name -> kvraft.v1.ChangeBatch
+	0,  // 12: kvraft.v1.ChangeService.UpdateSubscription:input_type -> kvraft.v1.UpdateSubscriptionRequest
+	2,  // 13: kvraft.v1.ChangeService.DeleteSubscription:input_type -> kvraft.v1.DeleteSubscriptionRequest
+	4,  // 14: kvraft.v1.ChangeService.ListSubscriptions:input_type -> kvraft.v1.ListSubscriptionsRequest
+	7,  // 15: kvraft.v1.ChangeService.LeaseChanges:input_type -> kvraft.v1.LeaseChangesRequest
+	13, // 16: kvraft.v1.ChangeService.AcknowledgeChanges:input_type -> kvraft.v1.AcknowledgeChangesRequest
+	1,  // 17: kvraft.v1.ChangeService.UpdateSubscription:output_type -> kvraft.v1.UpdateSubscriptionResponse
+	3,  // 18: kvraft.v1.ChangeService.DeleteSubscription:output_type -> kvraft.v1.DeleteSubscriptionResponse
+	5,  // 19: kvraft.v1.ChangeService.ListSubscriptions:output_type -> kvraft.v1.ListSubscriptionsResponse
+	8,  // 20: kvraft.v1.ChangeService.LeaseChanges:output_type -> kvraft.v1.LeaseChangesResponse
+	14, // 21: kvraft.v1.ChangeService.AcknowledgeChanges:output_type -> kvraft.v1.AcknowledgeChangesResponse
+	17, // [17:22] is the sub-list for method output_type
+	12, // [12:17] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_change_proto_init() }
@@ -443,7 +659,7 @@ func file_kvraft_v1_change_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_change_proto_rawDesc), len(file_kvraft_v1_change_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -6641,226 +6641,6 @@ func (x *ChangeBatch) GetAttempt() uint32 {
 	return 0
 }
 
-// Request for UpdateSubscription.
-type UpdateSubscriptionRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The subscription. Unset options get their defaults.
-	Subscription *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateSubscriptionRequest) Reset() {
-	*x = UpdateSubscriptionRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateSubscriptionRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateSubscriptionRequest) ProtoMessage() {}
-
-func (x *UpdateSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateSubscriptionRequest.ProtoReflect.Descriptor instead.
-func (*UpdateSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72}
-}
-
-func (x *UpdateSubscriptionRequest) GetSubscription() *Subscription {
-	if x != nil {
-		return x.Subscription
-	}
-	return nil
-}
-
-func (x *UpdateSubscriptionRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from UpdateSubscription.
-type UpdateSubscriptionResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the change.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// The subscription, with its defaults filled in.
-	Subscription  *Subscription `protobuf:"bytes,2,opt,name=subscription,proto3" json:"subscription,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateSubscriptionResponse) Reset() {
-	*x = UpdateSubscriptionResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateSubscriptionResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateSubscriptionResponse) ProtoMessage() {}
-
-func (x *UpdateSubscriptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateSubscriptionResponse.ProtoReflect.Descriptor instead.
-func (*UpdateSubscriptionResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{73}
-}
-
-func (x *UpdateSubscriptionResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *UpdateSubscriptionResponse) GetSubscription() *Subscription {
-	if x != nil {
-		return x.Subscription
-	}
-	return nil
-}
-
-// Request for DeleteSubscription.
-type DeleteSubscriptionRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the subscription.
-	Subscription string `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
-	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeleteSubscriptionRequest) Reset() {
-	*x = DeleteSubscriptionRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeleteSubscriptionRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeleteSubscriptionRequest) ProtoMessage() {}
-
-func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeleteSubscriptionRequest.ProtoReflect.Descriptor instead.
-func (*DeleteSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{74}
-}
-
-func (x *DeleteSubscriptionRequest) GetSubscription() string {
-	if x != nil {
-		return x.Subscription
-	}
-	return ""
-}
-
-func (x *DeleteSubscriptionRequest) GetRequestId() *RequestId {
-	if x != nil {
-		return x.RequestId
-	}
-	return nil
-}
-
-// Response from DeleteSubscription.
-type DeleteSubscriptionResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Response header with the revision of the change.
-	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Whether the subscription existed.
-	Deleted       bool `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeleteSubscriptionResponse) Reset() {
-	*x = DeleteSubscriptionResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeleteSubscriptionResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeleteSubscriptionResponse) ProtoMessage() {}
-
-func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeleteSubscriptionResponse.ProtoReflect.Descriptor instead.
-func (*DeleteSubscriptionResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{75}
-}
-
-func (x *DeleteSubscriptionResponse) GetHeader() *ResponseHeader {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *DeleteSubscriptionResponse) GetDeleted() bool {
-	if x != nil {
-		return x.Deleted
-	}
-	return false
-}
-
 // Request for AcknowledgeChanges.
 type AcknowledgeChangesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6876,7 +6656,7 @@ type AcknowledgeChangesRequest struct {
 
 func (x *AcknowledgeChangesRequest) Reset() {
 	*x = AcknowledgeChangesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6888,7 +6668,7 @@ func (x *AcknowledgeChangesRequest) String() string {
 func (*AcknowledgeChangesRequest) ProtoMessage() {}
 
 func (x *AcknowledgeChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6901,7 +6681,7 @@ func (x *AcknowledgeChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeChangesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeChangesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{76}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AcknowledgeChangesRequest) GetSubscription() string {
@@ -6940,7 +6720,7 @@ type ChangeResult struct {
 
 func (x *ChangeResult) Reset() {
 	*x = ChangeResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6952,7 +6732,7 @@ func (x *ChangeResult) String() string {
 func (*ChangeResult) ProtoMessage() {}
 
 func (x *ChangeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6965,7 +6745,7 @@ func (x *ChangeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeResult.ProtoReflect.Descriptor instead.
 func (*ChangeResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{77}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ChangeResult) GetPartition() uint32 {
@@ -7002,7 +6782,7 @@ type AcknowledgeChangesResponse struct {
 
 func (x *AcknowledgeChangesResponse) Reset() {
 	*x = AcknowledgeChangesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7014,7 +6794,7 @@ func (x *AcknowledgeChangesResponse) String() string {
 func (*AcknowledgeChangesResponse) ProtoMessage() {}
 
 func (x *AcknowledgeChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7027,7 +6807,7 @@ func (x *AcknowledgeChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeChangesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeChangesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{78}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *AcknowledgeChangesResponse) GetHeader() *ResponseHeader {
@@ -7042,6 +6822,190 @@ func (x *AcknowledgeChangesResponse) GetAcknowledged() uint32 {
 		return x.Acknowledged
 	}
 	return 0
+}
+
+// Internal: creates or replaces a subscription in cell 0.
+type UpdateSubscriptionCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subscription.
+	Subscription  *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateSubscriptionCommand) Reset() {
+	*x = UpdateSubscriptionCommand{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateSubscriptionCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateSubscriptionCommand) ProtoMessage() {}
+
+func (x *UpdateSubscriptionCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateSubscriptionCommand.ProtoReflect.Descriptor instead.
+func (*UpdateSubscriptionCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{75}
+}
+
+func (x *UpdateSubscriptionCommand) GetSubscription() *Subscription {
+	if x != nil {
+		return x.Subscription
+	}
+	return nil
+}
+
+// Internal: result of UpdateSubscriptionCommand.
+type UpdateSubscriptionResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subscription, with its defaults filled in.
+	Subscription  *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateSubscriptionResult) Reset() {
+	*x = UpdateSubscriptionResult{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateSubscriptionResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateSubscriptionResult) ProtoMessage() {}
+
+func (x *UpdateSubscriptionResult) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateSubscriptionResult.ProtoReflect.Descriptor instead.
+func (*UpdateSubscriptionResult) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *UpdateSubscriptionResult) GetSubscription() *Subscription {
+	if x != nil {
+		return x.Subscription
+	}
+	return nil
+}
+
+// Internal: deletes a subscription in cell 0.
+type DeleteSubscriptionCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the subscription.
+	Subscription  string `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSubscriptionCommand) Reset() {
+	*x = DeleteSubscriptionCommand{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSubscriptionCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSubscriptionCommand) ProtoMessage() {}
+
+func (x *DeleteSubscriptionCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSubscriptionCommand.ProtoReflect.Descriptor instead.
+func (*DeleteSubscriptionCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *DeleteSubscriptionCommand) GetSubscription() string {
+	if x != nil {
+		return x.Subscription
+	}
+	return ""
+}
+
+// Internal: result of DeleteSubscriptionCommand.
+type DeleteSubscriptionResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the subscription existed.
+	Deleted       bool `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSubscriptionResult) Reset() {
+	*x = DeleteSubscriptionResult{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSubscriptionResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSubscriptionResult) ProtoMessage() {}
+
+func (x *DeleteSubscriptionResult) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSubscriptionResult.ProtoReflect.Descriptor instead.
+func (*DeleteSubscriptionResult) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *DeleteSubscriptionResult) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
 }
 
 // Internal: leases events in one cell. It has no request ID, so that no stored result holds a payload.
@@ -8791,21 +8755,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12%\n" +
 	"\x0elease_revision\x18\x02 \x01(\x04R\rleaseRevision\x12.\n" +
 	"\x06events\x18\x03 \x03(\v2\x16.kvraft.v1.ChangeEventR\x06events\x12\x18\n" +
-	"\aattempt\x18\x04 \x01(\rR\aattempt\"\x8d\x01\n" +
-	"\x19UpdateSubscriptionRequest\x12;\n" +
-	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\x123\n" +
-	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x8c\x01\n" +
-	"\x1aUpdateSubscriptionResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
-	"\fsubscription\x18\x02 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"t\n" +
-	"\x19DeleteSubscriptionRequest\x12\"\n" +
-	"\fsubscription\x18\x01 \x01(\tR\fsubscription\x123\n" +
-	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"i\n" +
-	"\x1aDeleteSubscriptionResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xa7\x01\n" +
+	"\aattempt\x18\x04 \x01(\rR\aattempt\"\xa7\x01\n" +
 	"\x19AcknowledgeChangesRequest\x12\"\n" +
 	"\fsubscription\x18\x01 \x01(\tR\fsubscription\x121\n" +
 	"\aresults\x18\x02 \x03(\v2\x17.kvraft.v1.ChangeResultR\aresults\x123\n" +
@@ -8818,7 +8768,15 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"retryDelay\"s\n" +
 	"\x1aAcknowledgeChangesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
-	"\facknowledged\x18\x02 \x01(\rR\facknowledged\"y\n" +
+	"\facknowledged\x18\x02 \x01(\rR\facknowledged\"X\n" +
+	"\x19UpdateSubscriptionCommand\x12;\n" +
+	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"W\n" +
+	"\x18UpdateSubscriptionResult\x12;\n" +
+	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"?\n" +
+	"\x19DeleteSubscriptionCommand\x12\"\n" +
+	"\fsubscription\x18\x01 \x01(\tR\fsubscription\"4\n" +
+	"\x18DeleteSubscriptionResult\x12\x18\n" +
+	"\adeleted\x18\x01 \x01(\bR\adeleted\"y\n" +
 	"\x13LeaseChangesCommand\x12(\n" +
 	"\fsubscription\x18\x01 \x01(\tB\x04\xb0\xbb\x18@R\fsubscription\x12\x1d\n" +
 	"\n" +
@@ -9002,13 +8960,13 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(*Subscription)(nil),                       // 78: kvraft.v1.Subscription
 	(*ChangeEvent)(nil),                        // 79: kvraft.v1.ChangeEvent
 	(*ChangeBatch)(nil),                        // 80: kvraft.v1.ChangeBatch
-	(*UpdateSubscriptionRequest)(nil),          // 81: kvraft.v1.UpdateSubscriptionRequest
-	(*UpdateSubscriptionResponse)(nil),         // 82: kvraft.v1.UpdateSubscriptionResponse
-	(*DeleteSubscriptionRequest)(nil),          // 83: kvraft.v1.DeleteSubscriptionRequest
-	(*DeleteSubscriptionResponse)(nil),         // 84: kvraft.v1.DeleteSubscriptionResponse
-	(*AcknowledgeChangesRequest)(nil),          // 85: kvraft.v1.AcknowledgeChangesRequest
-	(*ChangeResult)(nil),                       // 86: kvraft.v1.ChangeResult
-	(*AcknowledgeChangesResponse)(nil),         // 87: kvraft.v1.AcknowledgeChangesResponse
+	(*AcknowledgeChangesRequest)(nil),          // 81: kvraft.v1.AcknowledgeChangesRequest
+	(*ChangeResult)(nil),                       // 82: kvraft.v1.ChangeResult
+	(*AcknowledgeChangesResponse)(nil),         // 83: kvraft.v1.AcknowledgeChangesResponse
+	(*UpdateSubscriptionCommand)(nil),          // 84: kvraft.v1.UpdateSubscriptionCommand
+	(*UpdateSubscriptionResult)(nil),           // 85: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionCommand)(nil),          // 86: kvraft.v1.DeleteSubscriptionCommand
+	(*DeleteSubscriptionResult)(nil),           // 87: kvraft.v1.DeleteSubscriptionResult
 	(*LeaseChangesCommand)(nil),                // 88: kvraft.v1.LeaseChangesCommand
 	(*LeaseChangesResult)(nil),                 // 89: kvraft.v1.LeaseChangesResult
 	(*MessageEvent_Synchronize)(nil),           // 90: kvraft.v1.MessageEvent.Synchronize
@@ -9160,54 +9118,50 @@ var file_kvraft_v1_message_proto_depIdxs = []int32{
 	107, // 121: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
 	10,  // 122: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
 	79,  // 123: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
-	78,  // 124: kvraft.v1.UpdateSubscriptionRequest.subscription:type_name -> kvraft.v1.Subscription
-	110, // 125: kvraft.v1.UpdateSubscriptionRequest.request_id:type_name -> kvraft.v1.RequestId
-	111, // 126: kvraft.v1.UpdateSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	78,  // 127: kvraft.v1.UpdateSubscriptionResponse.subscription:type_name -> kvraft.v1.Subscription
-	110, // 128: kvraft.v1.DeleteSubscriptionRequest.request_id:type_name -> kvraft.v1.RequestId
-	111, // 129: kvraft.v1.DeleteSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	86,  // 130: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
-	110, // 131: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
-	108, // 132: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
-	111, // 133: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	80,  // 134: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
-	1,   // 135: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	7,   // 136: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	19,  // 137: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	22,  // 138: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	29,  // 139: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 140: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	18,  // 141: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	20,  // 142: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	23,  // 143: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	25,  // 144: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	27,  // 145: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	34,  // 146: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	36,  // 147: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	39,  // 148: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	41,  // 149: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	43,  // 150: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	46,  // 151: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	48,  // 152: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	50,  // 153: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	19,  // 154: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	21,  // 155: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	24,  // 156: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	26,  // 157: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	30,  // 158: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	35,  // 159: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	37,  // 160: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	40,  // 161: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	42,  // 162: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	44,  // 163: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	47,  // 164: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	49,  // 165: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	51,  // 166: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	154, // [154:167] is the sub-list for method output_type
-	141, // [141:154] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	82,  // 124: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
+	110, // 125: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
+	108, // 126: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
+	111, // 127: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	78,  // 128: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
+	78,  // 129: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
+	80,  // 130: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
+	1,   // 131: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	7,   // 132: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	19,  // 133: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	22,  // 134: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	29,  // 135: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	0,   // 136: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	18,  // 137: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	20,  // 138: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	23,  // 139: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	25,  // 140: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	27,  // 141: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	34,  // 142: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	36,  // 143: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	39,  // 144: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	41,  // 145: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	43,  // 146: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	46,  // 147: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	48,  // 148: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	50,  // 149: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	19,  // 150: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	21,  // 151: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	24,  // 152: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	26,  // 153: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	30,  // 154: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	35,  // 155: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	37,  // 156: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	40,  // 157: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	42,  // 158: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	44,  // 159: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	47,  // 160: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	49,  // 161: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	51,  // 162: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	150, // [150:163] is the sub-list for method output_type
+	137, // [137:150] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }

@@ -643,7 +643,7 @@ func (x *UserDataCommand) GetForgetMedia() *ForgetMediaCommand {
 	return nil
 }
 
-func (x *UserDataCommand) GetUpdateSubscription() *UpdateSubscriptionRequest {
+func (x *UserDataCommand) GetUpdateSubscription() *UpdateSubscriptionCommand {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_UpdateSubscription); ok {
 			return x.UpdateSubscription
@@ -652,7 +652,7 @@ func (x *UserDataCommand) GetUpdateSubscription() *UpdateSubscriptionRequest {
 	return nil
 }
 
-func (x *UserDataCommand) GetDeleteSubscription() *DeleteSubscriptionRequest {
+func (x *UserDataCommand) GetDeleteSubscription() *DeleteSubscriptionCommand {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_DeleteSubscription); ok {
 			return x.DeleteSubscription
@@ -964,13 +964,13 @@ type UserDataCommand_ForgetMedia struct {
 }
 
 type UserDataCommand_UpdateSubscription struct {
-	// Runs ChangeService.UpdateSubscription, without waiting for other cells.
-	UpdateSubscription *UpdateSubscriptionRequest `protobuf:"bytes,100,opt,name=update_subscription,json=updateSubscription,proto3,oneof"`
+	// Internal: serves ChangeService.UpdateSubscription, which also waits for the other cells.
+	UpdateSubscription *UpdateSubscriptionCommand `protobuf:"bytes,100,opt,name=update_subscription,json=updateSubscription,proto3,oneof"`
 }
 
 type UserDataCommand_DeleteSubscription struct {
-	// Runs ChangeService.DeleteSubscription, without waiting for other cells.
-	DeleteSubscription *DeleteSubscriptionRequest `protobuf:"bytes,101,opt,name=delete_subscription,json=deleteSubscription,proto3,oneof"`
+	// Internal: serves ChangeService.DeleteSubscription, which also waits for the other cells.
+	DeleteSubscription *DeleteSubscriptionCommand `protobuf:"bytes,101,opt,name=delete_subscription,json=deleteSubscription,proto3,oneof"`
 }
 
 type UserDataCommand_LeaseChanges struct {
@@ -2047,7 +2047,7 @@ func (x *UserDataResponse) GetForgetMedia() *ForgetMediaResponse {
 	return nil
 }
 
-func (x *UserDataResponse) GetUpdateSubscription() *UpdateSubscriptionResponse {
+func (x *UserDataResponse) GetUpdateSubscription() *UpdateSubscriptionResult {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_UpdateSubscription); ok {
 			return x.UpdateSubscription
@@ -2056,7 +2056,7 @@ func (x *UserDataResponse) GetUpdateSubscription() *UpdateSubscriptionResponse {
 	return nil
 }
 
-func (x *UserDataResponse) GetDeleteSubscription() *DeleteSubscriptionResponse {
+func (x *UserDataResponse) GetDeleteSubscription() *DeleteSubscriptionResult {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_DeleteSubscription); ok {
 			return x.DeleteSubscription
@@ -2369,13 +2369,13 @@ type UserDataResponse_ForgetMedia struct {
 }
 
 type UserDataResponse_UpdateSubscription struct {
-	// Result of ChangeService.UpdateSubscription.
-	UpdateSubscription *UpdateSubscriptionResponse `protobuf:"bytes,100,opt,name=update_subscription,json=updateSubscription,proto3,oneof"`
+	// Internal: result of UpdateSubscriptionCommand.
+	UpdateSubscription *UpdateSubscriptionResult `protobuf:"bytes,100,opt,name=update_subscription,json=updateSubscription,proto3,oneof"`
 }
 
 type UserDataResponse_DeleteSubscription struct {
-	// Result of ChangeService.DeleteSubscription.
-	DeleteSubscription *DeleteSubscriptionResponse `protobuf:"bytes,101,opt,name=delete_subscription,json=deleteSubscription,proto3,oneof"`
+	// Internal: result of DeleteSubscriptionCommand.
+	DeleteSubscription *DeleteSubscriptionResult `protobuf:"bytes,101,opt,name=delete_subscription,json=deleteSubscription,proto3,oneof"`
 }
 
 type UserDataResponse_LeaseChanges struct {
@@ -2724,7 +2724,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x8f%\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xab%\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2794,9 +2794,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rupdate_upload\x18H \x01(\v2\x1e.kvraft.v1.UpdateUploadCommandB\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x04 \x02(\x02H\x00R\fupdateUpload\x12Z\n" +
 	"\x10bind_media_store\x18I \x01(\v2 .kvraft.v1.BindMediaStoreCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\x0ebindMediaStore\x12P\n" +
-	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\vforgetMedia\x12W\n" +
-	"\x13update_subscription\x18d \x01(\v2$.kvraft.v1.UpdateSubscriptionRequestH\x00R\x12updateSubscription\x12W\n" +
-	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionRequestH\x00R\x12deleteSubscription\x12S\n" +
+	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\vforgetMedia\x12e\n" +
+	"\x13update_subscription\x18d \x01(\v2$.kvraft.v1.UpdateSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12updateSubscription\x12e\n" +
+	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12deleteSubscription\x12S\n" +
 	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\fleaseChanges\x12W\n" +
 	"\x13acknowledge_changes\x18g \x01(\v2$.kvraft.v1.AcknowledgeChangesRequestH\x00R\x12acknowledgeChangesB\t\n" +
 	"\acommand\"\xa1\x02\n" +
@@ -2820,7 +2820,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\xa0$\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\x9c$\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2884,9 +2884,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rreserve_media\x18G \x01(\v2\x1f.kvraft.v1.ReserveMediaResponseH\x00R\freserveMedia\x12F\n" +
 	"\rupdate_upload\x18H \x01(\v2\x1f.kvraft.v1.UpdateUploadResponseH\x00R\fupdateUpload\x12M\n" +
 	"\x10bind_media_store\x18I \x01(\v2!.kvraft.v1.BindMediaStoreResponseH\x00R\x0ebindMediaStore\x12C\n" +
-	"\fforget_media\x18J \x01(\v2\x1e.kvraft.v1.ForgetMediaResponseH\x00R\vforgetMedia\x12X\n" +
-	"\x13update_subscription\x18d \x01(\v2%.kvraft.v1.UpdateSubscriptionResponseH\x00R\x12updateSubscription\x12X\n" +
-	"\x13delete_subscription\x18e \x01(\v2%.kvraft.v1.DeleteSubscriptionResponseH\x00R\x12deleteSubscription\x12D\n" +
+	"\fforget_media\x18J \x01(\v2\x1e.kvraft.v1.ForgetMediaResponseH\x00R\vforgetMedia\x12V\n" +
+	"\x13update_subscription\x18d \x01(\v2#.kvraft.v1.UpdateSubscriptionResultH\x00R\x12updateSubscription\x12V\n" +
+	"\x13delete_subscription\x18e \x01(\v2#.kvraft.v1.DeleteSubscriptionResultH\x00R\x12deleteSubscription\x12D\n" +
 	"\rlease_changes\x18f \x01(\v2\x1d.kvraft.v1.LeaseChangesResultH\x00R\fleaseChanges\x12X\n" +
 	"\x13acknowledge_changes\x18g \x01(\v2%.kvraft.v1.AcknowledgeChangesResponseH\x00R\x12acknowledgeChangesB\n" +
 	"\n" +
@@ -2978,8 +2978,8 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*UpdateUploadCommand)(nil),                // 60: kvraft.v1.UpdateUploadCommand
 	(*BindMediaStoreCommand)(nil),              // 61: kvraft.v1.BindMediaStoreCommand
 	(*ForgetMediaCommand)(nil),                 // 62: kvraft.v1.ForgetMediaCommand
-	(*UpdateSubscriptionRequest)(nil),          // 63: kvraft.v1.UpdateSubscriptionRequest
-	(*DeleteSubscriptionRequest)(nil),          // 64: kvraft.v1.DeleteSubscriptionRequest
+	(*UpdateSubscriptionCommand)(nil),          // 63: kvraft.v1.UpdateSubscriptionCommand
+	(*DeleteSubscriptionCommand)(nil),          // 64: kvraft.v1.DeleteSubscriptionCommand
 	(*LeaseChangesCommand)(nil),                // 65: kvraft.v1.LeaseChangesCommand
 	(*AcknowledgeChangesRequest)(nil),          // 66: kvraft.v1.AcknowledgeChangesRequest
 	(*RegisterDeviceResponse)(nil),             // 67: kvraft.v1.RegisterDeviceResponse
@@ -3033,8 +3033,8 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*UpdateUploadResponse)(nil),               // 115: kvraft.v1.UpdateUploadResponse
 	(*BindMediaStoreResponse)(nil),             // 116: kvraft.v1.BindMediaStoreResponse
 	(*ForgetMediaResponse)(nil),                // 117: kvraft.v1.ForgetMediaResponse
-	(*UpdateSubscriptionResponse)(nil),         // 118: kvraft.v1.UpdateSubscriptionResponse
-	(*DeleteSubscriptionResponse)(nil),         // 119: kvraft.v1.DeleteSubscriptionResponse
+	(*UpdateSubscriptionResult)(nil),           // 118: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionResult)(nil),           // 119: kvraft.v1.DeleteSubscriptionResult
 	(*LeaseChangesResult)(nil),                 // 120: kvraft.v1.LeaseChangesResult
 	(*AcknowledgeChangesResponse)(nil),         // 121: kvraft.v1.AcknowledgeChangesResponse
 	(*Session)(nil),                            // 122: kvraft.v1.Session
@@ -3096,8 +3096,8 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	60,  // 53: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
 	61,  // 54: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
 	62,  // 55: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	63,  // 56: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionRequest
-	64,  // 57: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionRequest
+	63,  // 56: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
+	64,  // 57: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
 	65,  // 58: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
 	66,  // 59: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
 	67,  // 60: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
@@ -3156,8 +3156,8 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	115, // 113: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
 	116, // 114: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
 	117, // 115: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	118, // 116: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResponse
-	119, // 117: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResponse
+	118, // 116: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
+	119, // 117: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
 	120, // 118: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
 	121, // 119: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
 	122, // 120: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session

@@ -87,8 +87,8 @@ def is_deleted(state: StateReader, subscription_id: int) -> bool:
 
 @command("update_subscription")
 def update(
-    space: UserSpace, request: message_pb2.UpdateSubscriptionRequest
-) -> message_pb2.UpdateSubscriptionResponse | Failed:
+    space: UserSpace, request: message_pb2.UpdateSubscriptionCommand
+) -> message_pb2.UpdateSubscriptionResult | Failed:
     """Creates a subscription, or replaces its options."""
     given, items = request.subscription, stored(space.state).items
     others = [each for each in items if each.subscription.name != given.name]
@@ -104,19 +104,19 @@ def update(
     known = find(space.state, given.name)
     item = SubscriptionsRow.Item(id=space.revision if known is None else known.id, subscription=subscription)
     _store(space, [*others, item], f"UpdateSubscription {given.name}")
-    return message_pb2.UpdateSubscriptionResponse(subscription=subscription)
+    return message_pb2.UpdateSubscriptionResult(subscription=subscription)
 
 
 @command("delete_subscription")
 def delete(
-    space: UserSpace, request: message_pb2.DeleteSubscriptionRequest
-) -> message_pb2.DeleteSubscriptionResponse:
+    space: UserSpace, request: message_pb2.DeleteSubscriptionCommand
+) -> message_pb2.DeleteSubscriptionResult:
     """Deletes a subscription. The timers of its partitions remove their rows."""
     if find(space.state, request.subscription) is None:
-        return message_pb2.DeleteSubscriptionResponse(deleted=False)
+        return message_pb2.DeleteSubscriptionResult(deleted=False)
     others = [each for each in stored(space.state).items if each.subscription.name != request.subscription]
     _store(space, others, f"DeleteSubscription {request.subscription}")
-    return message_pb2.DeleteSubscriptionResponse(deleted=True)
+    return message_pb2.DeleteSubscriptionResult(deleted=True)
 
 
 def _store(space: UserSpace, items: list[SubscriptionsRow.Item], subject: str) -> None:

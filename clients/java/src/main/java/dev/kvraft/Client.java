@@ -167,6 +167,11 @@ public final class Client implements AutoCloseable {
         return new PrekeyService(this);
     }
 
+    /** Returns the service for the change feed. */
+    public ChangeService changes() {
+        return new ChangeService(this);
+    }
+
     /** Returns the service for push tokens and the push feed. */
     public PushService push() {
         return new PushService(this);
