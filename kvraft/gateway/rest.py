@@ -274,5 +274,12 @@ def let_in(origins: Sequence[str], app: ASGIApp) -> ASGIApp:
         allow_credentials="*" not in origins,
         allow_methods=["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH"],
         allow_headers=["*"],  # the origin is trusted, and tracing and HTTP libraries add their own
-        expose_headers=["Accept-Ranges", "Content-Range", "ETag", "Retry-After", "WWW-Authenticate"],
+        expose_headers=[
+            "Accept-Ranges",
+            "Content-Disposition",
+            "Content-Range",
+            "ETag",
+            "Retry-After",
+            "WWW-Authenticate",
+        ],
     )

@@ -13,6 +13,7 @@ import grpc
 import pytest
 
 from bench import seaweed
+from kvraft.api import media_uris
 from kvraft.testing import LocalCluster
 from kvraft.v1 import admin_pb2
 from tests.cluster.fronts import Answer, Front, bearer, secured_front
@@ -268,3 +269,37 @@ def test_a_message_shares_a_file_with_its_recipient_alone(site: Site) -> None:
     assert site.gateway.ask("POST", "/v1/messages:delete", deletion, bearer(fay)).status == 200
     assert get(gus).status == 404
     site.assert_empty("fay")
+
+
+def test_a_named_file_is_forwarded_anonymously_and_goes_with_its_last_message(site: Site) -> None:
+    gateway, tokens = site.gateway, {each: site.user(each) for each in ("uploader", "fay", "gil")}
+    for name in ("..", "a%2Fb", "a%0D%0Ab", "x%E2%80%AEgpj.exe", "x" * 256):
+        refused = post(gateway, "uploader", b"memo", f"fileName={name}", tokens["uploader"])
+        assert (refused.status, list(refused.json["violations"])) == (400, ["file_name"])
+    query = "fileName=m%C3%A9mo%201.mp3"
+    ref = post(gateway, "uploader", b"memo", query, tokens["uploader"], Content_Type="audio/mp3").json[
+        "media"
+    ]["ref"]
+    for sender_id, user_id in (("uploader", "fay"), ("fay", "gil")):
+        message = {"messageId": "m", "userId": user_id, "contentType": "CONTENT_TYPE_VOICE", "media": ref}
+        request = {"message": message, "keepHistory": True}
+        assert gateway.ask("POST", "/v1/messages", request, bearer(tokens[sender_id])).status == 200
+
+    as_gil = bearer(tokens["gil"])
+    history = gateway.ask("GET", "/v1/users/gil/history?peerId=fay", headers=as_gil)
+    path = "/v1/users/{}/media/{}".format(
+        *media_uris.parse(history.json["entries"][0]["message"]["media"]["uri"])
+    )
+    metadata, download = (gateway.ask("GET", each, headers=as_gil) for each in (path, f"{path}/content"))
+    assert (metadata.json["media"]["fileName"], download.body) == ("mémo 1.mp3", b"memo")
+    assert b"uploader" not in history.body + metadata.body
+    disposition = "inline; filename=\"m_mo 1.mp3\"; filename*=UTF-8''m%C3%A9mo%201.mp3"
+    assert download.headers["content-disposition"] == disposition
+
+    for user_id, peer_id in (("gil", "fay"), ("fay", "gil"), ("fay", "uploader"), ("uploader", "fay")):
+        assert site.admin.listed("uploader").used_files == 1
+        clear = f"/v1/users/{user_id}/history:clear"
+        assert gateway.ask("POST", clear, {"peerId": peer_id}, bearer(tokens[user_id])).status == 200
+        until(lambda: gateway.ask("GET", path, headers=as_gil).status == 404, "gil has no access")
+    until(lambda: not site.admin.listed("uploader").used_files, "the quota is freed")
+    site.assert_empty("uploader")

@@ -10,8 +10,9 @@ from kvraft.api import media_uris
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users import due
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.media import media_rows, media_shares
-from kvraft.v1 import group_pb2, media_pb2, settings_pb2
+from kvraft.v1 import admin_pb2, group_pb2, media_pb2, message_pb2, settings_pb2
 from tests.unit.machine.users.message_store import DAY_MS
 from tests.unit.machine.users.test_media import REF, USERS, MediaStore
 
@@ -186,6 +187,39 @@ def test_the_ttl_of_a_scheduled_message_starts_when_it_is_due(store: Store) -> N
     store.wait(100_000)
     assert store.readers_of(store.receive("bob")) == {"ada", "bob"}
     store.wait(5_000)
+    assert store.is_gone()
+
+
+@pytest.mark.parametrize("keep_history", [False, True])
+def test_a_file_disappears_with_its_message(store: Store, *, keep_history: bool) -> None:
+    group = {"group_id": "g", "disappear_after": {"seconds": 5}}
+    store.do("create_group", group_pb2.CreateGroupRequest(group=group, owner_id="ada", member_ids=["bob"]))
+    store.send(group_id="g", media=REF, keep_history=keep_history)
+    store.wait(4_999)
+    assert store.readers() == {"ada", "bob"}
+    store.wait(1)
+    assert store.is_gone()
+
+
+def test_a_member_who_clears_a_group_loses_access_to_its_earlier_files(store: Store) -> None:
+    store.create_group("ada", "bob", "cy")
+    store.send(group_id="g", media=REF, keep_history=True)
+    store.do("clear_conversation", message_pb2.ClearConversationRequest(user_id="bob", group_id="g"))
+    assert store.readers() == {"ada", "cy"}
+    store.send(group_id="g", media=REF, keep_history=True)
+    assert store.readers() == {"ada", "bob", "cy"}
+
+
+@pytest.mark.parametrize("to", [{"group_id": "g"}, {"user_id": "bob"}])
+def test_a_file_goes_with_a_message_that_the_history_quota_evicts_at_once(store: Store, to: dict) -> None:
+    store.create_group("ada", "bob")
+    quotas = admin_pb2.Quotas(user_history_bytes=10_000, group_history_bytes=10_000)
+    store.state.put(keys.QUOTAS, quotas.SerializeToString(), store.state.get(keys.QUOTAS))
+    store.send(media=REF, keep_history=True, payload=bytes(60_000), **to)
+    store.wait()
+    assert store.readers_of(store.receive("bob")) == {"ada", "bob"}
+    for _ in range(2):
+        store.wait(10_000)
     assert store.is_gone()
 
 
