@@ -80,6 +80,23 @@ _OF_REASONS = {
     "UNIMPLEMENTED": 501,
     "MEDIA_TOO_LARGE": 413,
     "MEDIA_LOST": 410,
+    # RESOURCE_EXHAUSTED for which waiting does not help. HTTP clients and proxies retry a 429.
+    "RANGE_TOO_LARGE": 400,
+    **dict.fromkeys(
+        (
+            "ANSWER_TOO_LARGE",
+            "GROUP_FULL",
+            "TOO_MANY_BLOCKED",
+            "TOO_MANY_CONTACTS",
+            "TOO_MANY_DEVICES",
+            "TOO_MANY_GROUPS",
+            "TOO_MANY_MEDIA_REFERENCES",
+            "TOO_MANY_PREKEYS",
+            "TOO_MANY_RIGHTS",
+            "TOO_MANY_SETTINGS",
+        ),
+        409,
+    ),
 }
 _FALLBACK_REASONS = {
     400: Reason.INVALID_ARGUMENT,

@@ -1,4 +1,4 @@
-"""The text of an error that a gateway passes on."""
+"""The status and text of an error that a gateway passes on."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.gateway.multiplexing.failures import device_error, from_node
-from kvraft.proxy.problems import problem_of
+from kvraft.proxy.problems import as_node, problem_of
 from kvraft.wire.status import encode_status
 
 
@@ -29,3 +29,15 @@ def test_it_has_no_advice_for_operators(reason: Reason, source: str) -> None:
     assert (public.reason, public.applied) == (reason.name, "no")
     assert "kvctl" not in public.message
     assert "kvctl" not in str(problem_of(error))
+
+
+def test_only_limits_that_pass_with_time_invite_a_retry() -> None:
+    passing = {
+        *("OVERLOADED", "RATE_LIMITED", "OUTBOX_FULL", "QUEUE_FULL", "MEDIA_QUOTA_EXCEEDED"),
+        *("TOO_MANY_UNACKNOWLEDGED", "TOO_MANY_WATCHES", "TOO_MUCH_WORK"),
+    }
+    for reason in (each for each in Reason if each.code == "RESOURCE_EXHAUSTED"):
+        own = RequestError(reason, "a limit is reached")
+        for error in (own, from_node(encode_status(own), "RegisterDevice", writes=True)):
+            assert (problem_of(error).status == 429) == (reason.name in passing), reason
+            assert as_node(error).reason is reason
