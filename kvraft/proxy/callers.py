@@ -62,6 +62,8 @@ _LONG_POLLS = (
     change_pb2.LeaseChangesRequest,
 )
 _PUSH_FEED = (push_pb2.LeasePushEntriesRequest, push_pb2.AcknowledgePushEntriesRequest)
+_LOGOUTS = (session_pb2.RevokeSessionsRequest, session_pb2.RemoveDeviceRequest)
+"""Their responses are delayed by up to a second."""
 _AUTH = "/kvraft.v1.AuthService/"
 """Only cell 0 applies its writes."""
 _OF_MANY_USERS = (session_pb2.GetPresenceRequest, message_pb2.BatchSendMessagesRequest)
@@ -405,7 +407,7 @@ def _fits_pipeline(request: Any) -> bool:
         not request.HasField("request_id")
         and not _is_ephemeral(request)
         and not is_long_poll(request)
-        and type(request) is not session_pb2.RevokeSessionsRequest  # takes up to a second
+        and not isinstance(request, _LOGOUTS)
         and request.ByteSize() <= TOGETHER_BYTES_MAX
     )
 

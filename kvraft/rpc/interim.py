@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from kvraft.api.reasons import Reason
 from kvraft.machine.results import Answer, Failed
 from kvraft.node.cells.parts import Outcome
-from kvraft.rpc import pipeline_requests
+from kvraft.rpc import logout, pipeline_requests
 from kvraft.rpc.calls import Call
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.outbox import Outbox
@@ -59,4 +59,4 @@ def _is_settled(command: pipeline_pb2.WriteCommand, answer: Answer) -> bool:
     if isinstance(answer.result, Failed):
         is_stored = command.HasField("user_data") and not command.user_data.HasField("send_message")
         return is_stored and answer.result.reason is not Reason.TOO_MUCH_WORK
-    return not command.user_data.HasField("revoke_sessions")
+    return command.user_data.WhichOneof("command") not in logout.COMMANDS

@@ -17,16 +17,24 @@ from kvraft.v1 import session_pb2
 
 MARGIN_MS = 50
 """For an issuer whose clock is slightly behind the cluster's."""
+COMMANDS = ("revoke_sessions", "remove_device")
+REQUESTS = (session_pb2.RevokeSessionsRequest, session_pb2.RemoveDeviceRequest)
+"""Those that revoke tokens."""
 
 
 async def wait_for_reissue(node: Serving, answers: Iterable[Answer]) -> None:
     """Waits until a newly issued token is not covered by any revocation among these results."""
     times_ms = [
-        result.response.revoke_time.ToMilliseconds()
+        _revoke_ms(node, result)
         for answer in answers
-        if type(result := answer.result) is UserDataResult
-        and isinstance(result.response, session_pb2.RevokeSessionsResponse)
+        if type(result := answer.result) is UserDataResult and result.kind in COMMANDS
     ]
     if times_ms and revocations.has_issuers(node.state):
         left_ms = min(1_000, revocations.reissue_time_ms(max(times_ms)) - node.time_ms())
         await asyncio.sleep(max(0, left_ms + MARGIN_MS) / 1_000)
+
+
+def _revoke_ms(node: Serving, result: UserDataResult) -> int:
+    if isinstance(result.response, session_pb2.RevokeSessionsResponse):
+        return result.response.revoke_time.ToMilliseconds()
+    return node.time_ms()  # a removal does not report its time, which is no later than this

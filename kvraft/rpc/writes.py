@@ -19,14 +19,14 @@ from kvraft.rpc import (
     kv_responses,
     lease_requests,
     lease_responses,
+    logout,
     txn_requests,
     txn_responses,
 )
 from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.logout import wait_for_reissue
 from kvraft.rpc.rules import Write
 from kvraft.rpc.users import user_requests
-from kvraft.v1 import kv_pb2, lease_pb2, message_pb2, session_pb2, user_data_pb2
+from kvraft.v1 import kv_pb2, lease_pb2, message_pb2, user_data_pb2
 
 
 class Translation(NamedTuple):
@@ -61,7 +61,7 @@ def needs_no_task(request: type[Message], *, has_handler: bool) -> bool:
 
     Administrative writes are rare, and a revocation delays its response."""
     operation = operations()[request]
-    is_special = operation.resource or operation.is_audited or request is session_pb2.RevokeSessionsRequest
+    is_special = operation.resource or operation.is_audited or request in logout.REQUESTS
     return request is message_pb2.SendMessageRequest or not (has_handler or is_special)
 
 
@@ -82,6 +82,6 @@ class Writes:
         answer = await self._node.write(write.command, grows_state=write.grows_state, work=write.work)
         response: Any = translation.to_response(request, answer.result)
         response.header.CopyFrom(self._headers.at(response.header.revision or answer.revision))
-        if type(request) is session_pb2.RevokeSessionsRequest:
-            await wait_for_reissue(self._node, [answer])
+        if type(request) in logout.REQUESTS:
+            await logout.wait_for_reissue(self._node, [answer])
         return response
