@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from kvraft.api import media_uris
 from kvraft.machine.users.media import media_holds, media_rows, media_shares
 from kvraft.v1 import group_pb2, media_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
+from tests.sim.cells.site import on_three_cells
 
 _BRIEF = {"max_age": {"seconds": 2}}
 
@@ -32,8 +35,7 @@ async def _is_gone(chat: Chat) -> bool:
     return has_garbage and not any(media_rows.usage(state, media_rows.TOTAL).files for state in states)
 
 
-@chatting
-async def test_a_file_goes_with_a_groups_retention_and_its_last_queued_copy_across_moves(chat: Chat) -> None:
+async def _retain_briefly(chat: Chat) -> None:
     await chat.site.move("team", 1)
     group = {"group_id": "team", "history_retention": _BRIEF}
     await chat.client.write(group_pb2.CreateGroupRequest(group=group, owner_id=ANN, member_ids=[BOB, CY]))
@@ -43,12 +45,23 @@ async def test_a_file_goes_with_a_groups_retention_and_its_last_queued_copy_acro
     for user_id in (ANN, BOB):
         await _receive(chat, user_id)
     await asyncio.sleep(5)
-    assert [await chat.can_read(ANN, each) for each in (BOB, CY)] == [False, True]
+    readable = [await chat.can_read(ANN, each) for each in (BOB, CY)]
+    assert readable == [False, True], "only the member who is offline should have access"
     await chat.site.move(CY, 0)
     await _receive(chat, CY)
     assert await chat.can_read(ANN, CY)
     await asyncio.sleep(6 * media_holds.FIRST_CHECK_MS / 1_000)
     assert await _is_gone(chat)
+
+
+def test_a_file_goes_with_a_groups_retention_and_its_last_queued_copy_across_moves() -> None:
+    on_three_cells(lambda site: _retain_briefly(Chat(site)))
+
+
+def test_a_file_that_goes_before_its_queued_copy_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(media_holds, "_is_queued", lambda *_: False)
+    with pytest.raises(AssertionError, match="only the member who is offline"):
+        on_three_cells(lambda site: _retain_briefly(Chat(site)))
 
 
 @chatting
@@ -79,3 +92,18 @@ async def test_a_forward_hides_the_uploader_and_can_be_forwarded_during_a_hold(c
     assert await _get(chat, forwarded, CY) is None
     assert await _get(chat, (await chat.entries(BOB, CY))[-1].message.media.uri, BOB) is not None
     await chat.settle()
+
+
+@chatting
+async def test_a_file_goes_although_the_sender_of_a_forward_was_erased_before_storing_it(chat: Chat) -> None:
+    uri = await chat.upload(ANN)
+    await chat.send(ANN, BOB, "first", uri)
+    await chat.hold()
+    await chat.send(BOB, CY, "forward", uri)
+    await chat.delete(ANN, BOB, "first")
+    await chat.site.apply(1, erase_user={"user_id": BOB})
+    await chat.drain()
+    assert await chat.can_read(ANN, CY)
+    await chat.client.write(message_pb2.ClearConversationRequest(user_id=CY, peer_id=BOB))
+    await asyncio.sleep(2)
+    assert await _is_gone(chat)

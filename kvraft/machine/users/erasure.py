@@ -24,12 +24,13 @@ from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import ROW_WORK, SessionEnd, UserSpace
 from kvraft.machine.users.groups import departures, memberships
-from kvraft.machine.users.history import history_rows, retention
+from kvraft.machine.users.history import history_rows, removals, retention
 from kvraft.machine.users.media import media
 from kvraft.machine.users.push import push_tokens
 from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, user_data_pb2
+from kvraft.v1.message_pb2 import Message
 
 _FEW_ROWS = 100
 """What every user has, and devices with their sessions."""
@@ -61,6 +62,9 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     for _, preview in previews.of_user(space.state, user_id):
         if preview.joined:
             yield from memberships.end_for_erased(space, user_id, preview.joined, preview.revision)
+        elif preview.keep_for_sender:
+            log = history_rows.direct(user_id, Message.FromString(preview.message).user_id)
+            removals.report(space, log, preview.revision, preview.message)
     for group_id, _ in list(departures.of_user(space.state, user_id)):
         memberships.forget_departure(space, user_id, group_id)
         yield 0

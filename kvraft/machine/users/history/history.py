@@ -72,6 +72,10 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
 def _keep_for_sender(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
     for user_id in user_ids:
         add_direct(space, user_id, effect.message.user_id, effect, True)
+    for user_id in effect.erased_ids:
+        removals.report(
+            space, direct(user_id, effect.message.user_id), effect.revision, effect.message.encoded
+        )
 
 
 def add_to_group(space: UserSpace, effect: Effect) -> None:
