@@ -112,8 +112,9 @@ class SessionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RemoveDevice(self, request, context):
-        """Removes a device with its session, queue and dead letters in one revision. Removing the last
-        device returns FAILED_PRECONDITION with reason LAST_DEVICE; use AdminService.EraseUser instead.
+        """Removes a device with its session, queue and dead letters in one revision, and revokes its
+        tokens as RevokeSessions does. Removing the last device returns FAILED_PRECONDITION with reason
+        LAST_DEVICE; use AdminService.EraseUser instead.
         An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

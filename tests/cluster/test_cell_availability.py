@@ -210,6 +210,22 @@ def test_a_logout_in_one_cell_ends_calls_and_streams_in_another(site: Site, faul
             assert (sessions["sessions"], sessions["unavailableCellIds"]) == ([], [])
 
 
+def test_the_token_of_a_removed_device_is_refused_in_every_cell(site: Site) -> None:
+    user_id, friend = site.user(2, "removing"), site.user(1, "removing-friend")
+    old, as_user = bearer(site.token(user_id)), bearer(site.cells[0].user_token(user_id))
+    devices, conversations = f"/v1/users/{user_id}/devices", f"/v1/users/{user_id}/conversations"
+    send = {"message": {"messageId": "m", "userId": friend, "contentType": "CONTENT_TYPE_TEXT"}}
+    assert site.gateway.ask("POST", "/v1/messages", send, old).status == 200
+    assert site.gateway.ask("PUT", f"{devices}/laptop", {}, as_user).status == 200
+    assert site.gateway.ask("DELETE", f"{devices}/phone", headers=as_user).status == 200
+    until(lambda: site.gateway.ask("POST", "/v1/messages", send, old).status == 401, "cell 1 refuses it")
+    assert site.gateway.ask("GET", conversations, headers=old).json["reason"] == "SESSION_REVOKED"
+    assert site.gateway.ask("PUT", f"{devices}/phone", {}, old).status == 401
+    assert site.gateway.ask("GET", conversations, headers=as_user).status == 200
+    renewed = bearer(site.cells[0].user_token(user_id, device_id="phone"))
+    assert site.gateway.ask("PUT", f"{devices}/phone", {}, renewed).status == 200
+
+
 def use_everything(site: Site, gateway: Front, ann: str, bob: str) -> None:
     """Makes the requests that name no single user, and a service's first write."""
     as_ann = bearer(site.token(ann))

@@ -18,6 +18,7 @@ from kvraft.api.limits import WINDOW_MESSAGES_MAX
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import sessions as session_rows
+from kvraft.machine.users.core.rows import has_device
 from kvraft.node.deliveries.attachment import AttachOrder
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import Attached, Closed, Delivered, QueueEmpty
@@ -338,6 +339,8 @@ class Device:
         node = self.carrier.host.node
         if error.reason.action == "repeat elsewhere" and (node.is_stopping or not node.knows_all_committed):
             error = RequestError.of(Reason.NOT_LEADER)
+        if error.reason is Reason.SESSION_REVOKED and self.is_open and self._is_removed():
+            error = RequestError(Reason.DEVICE_NOT_FOUND, "the device was removed")  # which revoked its token
         self._ending, self.is_open = error, False
         self._closes_session = error.reason not in _RESUMED and error.reason.code != "UNAVAILABLE"
         self.carrier.host.gate.calls.streams.discard(self.call)
@@ -350,6 +353,10 @@ class Device:
             else:
                 node.deliveries.detach(self._deliveries, _ATTACHMENT)
         self._close_if_finished()
+
+    def _is_removed(self) -> bool:
+        node = self.carrier.host.node
+        return node.cells.serves(self.user_id) and not has_device(node.state, self.user_id, self.device_id)
 
     def _close_if_finished(self) -> None:
         if self._ending is not None and not self.unfinished and self._deliveries is None:

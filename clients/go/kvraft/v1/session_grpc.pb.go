@@ -50,8 +50,9 @@ type SessionServiceClient interface {
 	RegisterDevice(ctx context.Context, in *RegisterDeviceRequest, opts ...grpc.CallOption) (*RegisterDeviceResponse, error)
 	// Lists a user's devices. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
 	ListDevices(ctx context.Context, in *ListDevicesRequest, opts ...grpc.CallOption) (*ListDevicesResponse, error)
-	// Removes a device with its session, queue and dead letters in one revision. Removing the last
-	// device returns FAILED_PRECONDITION with reason LAST_DEVICE; use AdminService.EraseUser instead.
+	// Removes a device with its session, queue and dead letters in one revision, and revokes its
+	// tokens as RevokeSessions does. Removing the last device returns FAILED_PRECONDITION with reason
+	// LAST_DEVICE; use AdminService.EraseUser instead.
 	// An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
 	RemoveDevice(ctx context.Context, in *RemoveDeviceRequest, opts ...grpc.CallOption) (*RemoveDeviceResponse, error)
 	// Opens a session for a device. Its epoch is the revision of this write and serves as a fencing
@@ -237,8 +238,9 @@ type SessionServiceServer interface {
 	RegisterDevice(context.Context, *RegisterDeviceRequest) (*RegisterDeviceResponse, error)
 	// Lists a user's devices. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
 	ListDevices(context.Context, *ListDevicesRequest) (*ListDevicesResponse, error)
-	// Removes a device with its session, queue and dead letters in one revision. Removing the last
-	// device returns FAILED_PRECONDITION with reason LAST_DEVICE; use AdminService.EraseUser instead.
+	// Removes a device with its session, queue and dead letters in one revision, and revokes its
+	// tokens as RevokeSessions does. Removing the last device returns FAILED_PRECONDITION with reason
+	// LAST_DEVICE; use AdminService.EraseUser instead.
 	// An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
 	RemoveDevice(context.Context, *RemoveDeviceRequest) (*RemoveDeviceResponse, error)
 	// Opens a session for a device. Its epoch is the revision of this write and serves as a fencing

@@ -5,6 +5,7 @@ from __future__ import annotations
 from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import gateway_leases, prekeys, sessions
 from kvraft.machine.users.auth import revocations
@@ -72,7 +73,7 @@ def connect(
 
 @command("remove_device", work=queues.MESSAGES_MAX)
 def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
-    """Removes a device and all its data."""
+    """Removes a device and all its data, and revokes its tokens."""
     user_id, device_id = request.user_id, request.device_id
     found = find_user(space.state, user_id)
     device = None if found is None else find_device(found[0], device_id)
@@ -85,8 +86,10 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     sessions.end(space, user_id, device_id, SessionEnd.REMOVED)
     purged = yield from queues.remove(space, user_id, device_id)
     prekeys.remove(space, user_id, device_id)
-    # A revocation from before the feature level was raised exists only in the user's row.
-    revocations.record(space, user_id, {device_id: device.revoke_time.ToMilliseconds()})
+    # A revocation from before `DURABLE_REVOCATION` exists only in the user's row.
+    is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
+    revoke_ms = space.clock_ms if is_logout else device.revoke_time.ToMilliseconds()
+    revocations.record(space, user_id, {device_id: revoke_ms})
     _unregister(space, user_id, device_id)
     return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
 

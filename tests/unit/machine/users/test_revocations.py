@@ -50,6 +50,13 @@ def test_it_survives_deletion(revoked_at_level: int, revoked: Any, deletion: Any
     assert not any(name in repr(store.records()) for name in PHONE.values())
 
 
+@pytest.mark.parametrize("level", [2, features.LATEST])
+def test_removing_a_device_revokes_its_tokens_only(level: int) -> None:
+    store = Store(level)
+    assert store.run(remove_device=PHONE)
+    assert (store.cutoff_ms(), store.cutoff_ms("laptop")) == (START_MS if level > 2 else 0, 0)
+
+
 def test_level_1_is_unchanged() -> None:
     store = Store(level=1)
     assert not store.run(revoke_sessions={**USER, "device_id": "tablet"})
