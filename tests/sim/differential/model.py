@@ -218,6 +218,8 @@ class Model:
         return access(eventually=True) == {True} != access()
 
     def _result_at_destination(self, step: steps.InConversation) -> str:
+        if isinstance(step, steps.Change) and not step.payload and self.level >= features.MESSAGE_LIFETIME:
+            return ACCEPTED  # the application deletes any message
         if is_group(step.to) and self.accounts[step.user] not in self.groups[step.to].members:
             return "NOT_MEMBER"
         if not is_group(step.to) and step.to not in self.accounts:
@@ -433,8 +435,8 @@ class Model:
             outcome = self._issue(account, step.to).given(partial(account.accepts, step.user, step.to))
             if view := account.views.get(step.to):
                 view.edits[step.message].append((step.payload, outcome))
-        members = [each for each in group.members if self._is_still_member(message, each)] if group else ()
-        for account, outcome in self._participants(step, members):
+        has_one_lifetime = self.level >= features.MESSAGE_LIFETIME
+        for account, outcome, notified in self._changed(step, message):
             view = account.views.get(step.to if account is self._author else step.user)
             if not group and view and outcome.is_possible:
                 view.log.change(step)
@@ -442,10 +444,35 @@ class Model:
             for queue in account.queues.values():
                 if step.message in queue:
                     queue[step.message].payload.set(queued, step.payload, if_present=True)
-            self._enqueue(account, queued, change_name(step.message, step.payload), skip=step.device)
+                for copy in queue.values():
+                    if copy.collapse_key is message:
+                        copy.payload.set(queued, None)
+            name, key = change_name(step.message, step.payload), message if has_one_lifetime else None
+            self._enqueue(account, queued.given(notified), name, skip=step.device, collapse_key=key)
         if step.payload is None:
             message.deleted = self.effects.issue(message.send.file, step.to)
         return {} if step.payload else {"deleted": True}
+
+    def _changed(self, step: steps.Change, message: Message) -> Iterator[tuple]:
+        """Yields the users whom a change may reach, whether it does, and whether they get an event."""
+        group = self.groups.get(step.to)
+        if self.level < features.MESSAGE_LIFETIME:
+            members = (
+                [each for each in group.members if self._is_still_member(message, each)] if group else ()
+            )
+            yield from ((*each, lambda: {True}) for each in self._participants(step, members))
+            return
+        for account in message.readers:
+            is_absent = group and step.payload and account not in group.members
+            if self.accounts.get(account.user) is account and not is_absent:
+                outcome = self._issue(account, *([step.to] if group else []))
+                accepts = partial(account.accepts, step.user, step.to)
+                # One who blocks the sender gets a `deleted` event if they may have seen the message.
+                yield (
+                    account,
+                    outcome.given(accepts) if step.payload else outcome,
+                    lambda accepts=accepts: {True} | accepts(),
+                )
 
     def _acknowledge(self, step: steps.Acknowledge) -> dict:
         wanted = defaultdict(list)
@@ -454,7 +481,9 @@ class Model:
             self.effects.arrive(copy.queued.effect)
             copy.payload.set(self._issue(self._author), None)
             if copy.send and copy.send.receipt and (is_group(copy.send.to) or copy.send.user != step.user):
-                wanted[copy.send.user].append(name)
+                is_inherited = self.messages[name].sender is not self.accounts.get(copy.send.user)
+                if not is_inherited or self.level < features.MESSAGE_LIFETIME:
+                    wanted[copy.send.user].append(name)
         for user, names in wanted.items():
             if sender := self.accounts.get(user):
                 outcome = self._issue(sender, step.user).given(partial(sender.accepts, step.user, user))

@@ -136,6 +136,7 @@ def _comparable(value: object) -> object:
         }
         if fields.get("content_type") in (message_pb2.CONTENT_TYPE_EVENT, message_pb2.CONTENT_TYPE_RECEIPT):
             del fields["message_id"]  # which has a revision
+            fields.pop("receipt", None)
             fields.pop("payload", None)  # a receipt's has a time; the model has checked the rest
         if "/fwd-" in fields.get("uri", ""):
             fields["uri"] = fields["uri"].rpartition("/")[0]  # the ID of a forward has a time
