@@ -127,7 +127,8 @@ class Index:
             for side in sides:
                 self._delete(side, revision)
         elif event.content_removed:
-            pass  # it has expired, or its deletion follows
+            for side in () if message.group_id else sides:  # one side may still have it
+                self._load_side(side, revision - 1)
         elif event.kind is ChangeKind.EDIT:
             for side in sides:
                 update = f"UPDATE messages SET text = ? WHERE {SIDE} AND revision = ?"
@@ -165,6 +166,12 @@ class Index:
     def _delete(self, side: Side, revision: int) -> None:
         self.sql(f"DELETE FROM messages WHERE {SIDE} AND revision = ?", (*side, revision))
 
+    def _load_side(self, side: Side, after: int) -> None:
+        """Indexes the direct messages after a revision. A deleted one is no longer of type TEXT."""
+        with contextlib.suppress(NotFound):
+            for entry in self.client.history.all_messages(side[0], peer=side[1], after=after):
+                self._put(side, entry.revision, entry.message)
+
     def _load_user(self, user_id: str, after: int = 0) -> set[str]:
         """Indexes a user's direct messages after a revision. Returns the user's groups with history."""
         group_ids = set()
@@ -172,9 +179,8 @@ class Index:
             for each in self.client.history.all_conversations(user_id) if user_id else ():
                 if each.group_id:
                     group_ids.add(each.group_id)
-                    continue
-                for entry in self.client.history.all_messages(user_id, peer=each.peer_id, after=after):
-                    self._put((user_id, each.peer_id), entry.revision, entry.message)  # OPAQUE if deleted
+                else:
+                    self._load_side((user_id, each.peer_id), after)
         return group_ids
 
     def _load_group(self, group_id: str, after: int = 0) -> None:

@@ -17,7 +17,7 @@ from kvraft.machine.users.changes.change_rows import (
     Entry,
 )
 from kvraft.machine.users.changes.partitions import Partition
-from kvraft.machine.users.core import placement
+from kvraft.machine.users.core import keys, placement, previews
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.space import ROW_WORK, UserSpace
 from kvraft.machine.users.history import history_rows
@@ -94,7 +94,7 @@ def _add_event(space: UserSpace, batch: message_pb2.ChangeBatch, entry: Entry) -
         event.lost_events = int.from_bytes(entry.body)
     else:
         event.message.ParseFromString(entry.body)
-        if entry.flags & HAS_CONTENT and has_expired(space, entry, event.message.group_id):
+        if entry.flags & HAS_CONTENT and _has_expired(space, entry, event.message):
             entry = contents.without_content(entry)
             event.message.ParseFromString(entry.body)
         flags = entry.flags
@@ -103,14 +103,32 @@ def _add_event(space: UserSpace, batch: message_pb2.ChangeBatch, entry: Entry) -
         event.content_removed, event.redacted = bool(flags & CONTENT_REMOVED), bool(flags & REDACTED)
 
 
-def has_expired(space: UserSpace, entry: Entry, group_id: str) -> bool:
-    """Returns whether a message's time has passed, or its group's history no longer has it."""
+def _has_expired(space: UserSpace, entry: Entry, message: message_pb2.Message) -> bool:
+    """Returns whether a message's time has passed, or the history no longer has it."""
     if 0 < entry.expire_ms <= space.clock_ms:
         return True
-    if not (group_id and entry.flags & HAS_HISTORY):
+    if not entry.flags & HAS_HISTORY:
         return False
-    log = space.get(history_rows.group_log(group_id).thread())
+    if not message.group_id:
+        return _has_left_both_sides(space, entry, message.sender_id, message.user_id)
+    log = space.get(history_rows.group_log(message.group_id).thread())
     return log is None or entry.message_revision <= history_rows.decode_thread(log).floor_revision()
+
+
+def _has_left_both_sides(space: UserSpace, entry: Entry, sender_id: str, user_id: str) -> bool:
+    """A side in another cell cannot be read. The local one then decides, if it must have had the message."""
+    sides = [(sender_id, user_id)] if entry.flags & BLOCKED else [(user_id, sender_id), (sender_id, user_id)]
+    local = []
+    for owner_id, peer_id in sides:
+        if placement.serves(space, owner_id):
+            log = history_rows.direct(owner_id, peer_id)
+            if space.get(log.key(history_rows.ENTRY, entry.message_revision)) is not None:
+                return False
+            local.append(owner_id)
+    return len(local) == len(sides) or any(
+        space.get(keys.user_key(each)) is not None and not previews.of_user(space.state, each)
+        for each in local
+    )
 
 
 @command("acknowledge_changes", work=CHANGE_EVENTS_MAX * ROW_WORK)
