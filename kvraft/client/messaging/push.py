@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
+
+from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.limits import PUSH_LEASE_S_MAX
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.messaging import long_polls
 from kvraft.client.messaging.message import ContentType, content_type_of
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import push_pb2
+from kvraft.v1 import common_pb2, push_pb2
 
 _TOKENS = Method("/kvraft.v1.PushService/ListPushTokens", push_pb2.ListPushTokensResponse.FromString)
 _LEASE = Method("/kvraft.v1.PushService/LeasePushEntries", push_pb2.LeasePushEntriesResponse.FromString)
-_POLL_S_MAX = 30.0
 
 
 class PushOutcome(StrEnum):
@@ -32,7 +33,33 @@ class PushOutcome(StrEnum):
     RETRY = "retry"
     """The notification failed. The entry returns after the retry delay."""
     TOKEN_INVALID = "token-invalid"  # noqa: S105 - a name
-    """The provider rejected the token. The token and the entry are deleted."""
+    """The provider rejected the token. It is deleted, unless it was set again during the lease."""
+
+
+class PushTokenKind(StrEnum):
+    """The purpose of a push token. A device has at most one of each kind."""
+
+    ALERT = "alert"
+    """For alerts, badges and silent notifications."""
+    VOIP = "voip"
+    """For incoming calls, such as a PushKit token. Needs feature level 3."""
+
+
+class PushState(StrEnum):
+    """The state of a device in the feed."""
+
+    UNKNOWN = "unknown"
+    """The node is too old to say, or reports a state that this client does not know."""
+    ONLINE = "online"
+    """The device has a session, so it is not notified."""
+    IDLE = "idle"
+    """The device is offline, and has no new messages."""
+    WAITING = "waiting"
+    """Its entry waits for a worker."""
+    LEASED = "leased"
+    """A worker has leased its entry."""
+    DELAYED = "delayed"
+    """Its entry waits for a retry."""
 
 
 _OUTCOMES = {
@@ -40,6 +67,27 @@ _OUTCOMES = {
     PushOutcome.RETRY: push_pb2.PUSH_OUTCOME_RETRY,
     PushOutcome.TOKEN_INVALID: push_pb2.PUSH_OUTCOME_TOKEN_INVALID,
 }
+_OUTCOME_OF = {number: outcome for outcome, number in _OUTCOMES.items()}
+_STATES = {
+    push_pb2.PUSH_STATE_ONLINE: PushState.ONLINE,
+    push_pb2.PUSH_STATE_IDLE: PushState.IDLE,
+    push_pb2.PUSH_STATE_WAITING: PushState.WAITING,
+    push_pb2.PUSH_STATE_LEASED: PushState.LEASED,
+    push_pb2.PUSH_STATE_DELAYED: PushState.DELAYED,
+}
+_KINDS = {
+    PushTokenKind.ALERT: push_pb2.PUSH_TOKEN_KIND_ALERT,
+    PushTokenKind.VOIP: push_pb2.PUSH_TOKEN_KIND_VOIP,
+}
+
+
+def _unless_default(kind: PushTokenKind) -> push_pb2.PushTokenKind | None:
+    """A cluster below feature level 3 refuses any kind."""
+    return None if kind == PushTokenKind.ALERT else _KINDS[kind]
+
+
+def _time(timestamp: Timestamp) -> datetime | None:
+    return timestamp.ToDatetime(UTC) if timestamp.ByteSize() else None
 
 
 @checked
@@ -53,6 +101,8 @@ class PushResult:
     outcome: PushOutcome = PushOutcome.SENT
     retry_delay_s: float = 0.0
     """With RETRY, the delay before the entry returns, at most 1 hour."""
+    token_kind: PushTokenKind = PushTokenKind.ALERT
+    """With TOKEN_INVALID, the token that was rejected."""
 
     def to_message(self) -> push_pb2.PushResult:
         check_number("retry_delay_s", self.retry_delay_s, 0, PUSH_LEASE_S_MAX)
@@ -61,6 +111,7 @@ class PushResult:
             device_id=self.device_id,
             lease_revision=self.lease_revision,
             outcome=_OUTCOMES[self.outcome],
+            token_kind=_unless_default(self.token_kind),
         )
         if self.retry_delay_s:
             message.retry_delay.FromMilliseconds(round(self.retry_delay_s * 1000))
@@ -69,12 +120,15 @@ class PushResult:
 
 @dataclass(frozen=True, slots=True)
 class PushAlert:
-    """The newest message from another user since the last notification, without its content."""
+    """The newest unread, unmuted message since the last notification, without its content."""
 
     sender_id: str
     group_id: str
     """ID of the group; empty for a direct message."""
     content_type: ContentType
+    message_id: str = field(default="", compare=False)
+    revision: int = field(default=0, compare=False)
+    """Revision of the message. It and `message_id` need feature level 3."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +140,7 @@ class PushEntry:
     provider: str
     """The provider's name, as given to `Push.set_token`."""
     token: str
+    """The alert token; empty if the device has only a VoIP token."""
     lease_revision: int
     """Identifies this lease of the entry."""
     waiting_messages: int
@@ -95,17 +150,36 @@ class PushEntry:
     create_time: datetime
     """When the entry entered the feed, in cluster time."""
     alert: PushAlert | None
-    """The message to announce; None if only receipts, events and the user's own messages arrived, which call
-    for a silent notification."""
+    """The message to announce; None if nothing unread and unmuted arrived, which calls for a silent
+    notification."""
+    unread_count: int = 0
+    """The badge count: the user's unread messages in all conversations with history, including muted ones."""
+    voip_provider: str = ""
+    voip_token: str = ""
+    """The VoIP token; empty if the device has none."""
+    approximate: bool = False
+    """Whether `unread_count` may be too high, because the cell of one of the user's groups is unavailable."""
 
-    def result(self, outcome: PushOutcome = PushOutcome.SENT, *, retry_delay_s: float = 0.0) -> PushResult:
+    def result(
+        self,
+        outcome: PushOutcome = PushOutcome.SENT,
+        *,
+        retry_delay_s: float = 0.0,
+        token_kind: PushTokenKind = PushTokenKind.ALERT,
+    ) -> PushResult:
         """Returns the result to pass to `Push.acknowledge`."""
-        return PushResult(self.user_id, self.device_id, self.lease_revision, outcome, retry_delay_s)
+        return PushResult(
+            self.user_id, self.device_id, self.lease_revision, outcome, retry_delay_s, token_kind
+        )
 
     @classmethod
     def of(cls, entry: push_pb2.PushEntry) -> PushEntry:
         alert = PushAlert(
-            entry.alert.sender_id, entry.alert.group_id, content_type_of(entry.alert.content_type)
+            entry.alert.sender_id,
+            entry.alert.group_id,
+            content_type_of(entry.alert.content_type),
+            entry.alert.message_id,
+            entry.alert.revision,
         )
         return cls(
             entry.user_id,
@@ -117,18 +191,77 @@ class PushEntry:
             entry.attempt,
             entry.create_time.ToDatetime(UTC),
             alert if entry.HasField("alert") else None,
+            entry.unread_count,
+            entry.voip_token.provider,
+            entry.voip_token.token,
+            entry.approximate,
         )
 
 
 @dataclass(frozen=True, slots=True)
 class PushToken:
-    """The address of a device at a push provider."""
+    """The tokens of a device, and the state of its notifications."""
 
     device_id: str
     provider: str
     token: str
+    """The alert token; empty if the device has only a VoIP token."""
     pending: bool
     """Whether the device has an entry in the feed, leased or not."""
+    voip_provider: str = ""
+    voip_token: str = ""
+    """The VoIP token; empty if the device has none."""
+    state: PushState = field(default=PushState.UNKNOWN, compare=False)
+    attempts: int = field(default=0, compare=False)
+    """Number of times the current entry has been leased."""
+    pending_time: datetime | None = field(default=None, compare=False)
+    """When the current entry entered the feed."""
+    return_time: datetime | None = field(default=None, compare=False)
+    """When a leased or delayed entry returns to the feed."""
+    last_attempt_time: datetime | None = field(default=None, compare=False)
+    """When an entry of the device was last leased."""
+    last_outcome: PushOutcome | None = field(default=None, compare=False)
+    """The outcome of that lease; None if the worker has not reported one."""
+    last_alerted: bool = field(default=False, compare=False)
+    """Whether that entry had an alert. It has none if all new messages are read or muted."""
+
+    @classmethod
+    def of(cls, listed: push_pb2.ListPushTokensResponse.DeviceToken) -> PushToken:
+        return cls(
+            listed.device_id,
+            listed.token.provider,
+            listed.token.token,
+            listed.pending,
+            listed.voip_token.provider,
+            listed.voip_token.token,
+            _STATES.get(listed.state, PushState.UNKNOWN),
+            listed.attempts,
+            _time(listed.pending_time),
+            _time(listed.return_time),
+            _time(listed.last_attempt_time),
+            _OUTCOME_OF.get(listed.last_outcome),
+            listed.last_alerted,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class LostPushToken:
+    """A token that the cluster deleted, and that the device has not replaced."""
+
+    device_id: str
+    kind: PushTokenKind
+    taken_over: bool
+    """Whether another device registered the same token. Otherwise the provider rejected it."""
+    lose_time: datetime
+
+    @classmethod
+    def of(cls, lost: push_pb2.ListPushTokensResponse.LostToken) -> LostPushToken:
+        return cls(
+            lost.device_id,
+            PushTokenKind.VOIP if lost.kind == push_pb2.PUSH_TOKEN_KIND_VOIP else PushTokenKind.ALERT,
+            lost.reason == push_pb2.PUSH_TOKEN_LOSS_TAKEN_OVER,
+            lost.lose_time.ToDatetime(UTC),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +281,7 @@ class PushTokenList:
     header: Header
     tokens: tuple[PushToken, ...]
     """The tokens, ordered by device ID."""
+    lost_tokens: tuple[LostPushToken, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,19 +313,33 @@ class Push:
         self._pipeline = pipeline
 
     async def set_token(
-        self, user_id: str, device_id: str, token: str, *, provider: str = ""
+        self,
+        user_id: str,
+        device_id: str,
+        token: str,
+        *,
+        provider: str = "",
+        kind: PushTokenKind = PushTokenKind.ALERT,
     ) -> SetPushTokenResult:
-        """Sets or replaces a device's token (1 to 4,096 bytes). `provider` is an application-defined name
-        such as "apns" (at most 32 bytes). Raises NotFound (DEVICE_NOT_FOUND)."""
+        """Sets or replaces a device's token (1 to 4,096 bytes), and takes it from any other device.
+        `provider` is an application-defined name such as "apns" (at most 32 bytes). Raises NotFound
+        (DEVICE_NOT_FOUND)."""
         request = push_pb2.SetPushTokenRequest(
-            user_id=user_id, device_id=device_id, token=push_pb2.PushToken(provider=provider, token=token)
+            user_id=user_id,
+            device_id=device_id,
+            token=push_pb2.PushToken(provider=provider, token=token),
+            kind=_unless_default(kind),
         )
         header, _ = await write(self._pipeline, "set_push_token", request)
         return SetPushTokenResult(header)
 
-    async def delete_token(self, user_id: str, device_id: str) -> DeletePushTokenResult:
-        """Deletes a device's token and its feed entry, if it has them."""
-        request = push_pb2.DeletePushTokenRequest(user_id=user_id, device_id=device_id)
+    async def delete_token(
+        self, user_id: str, device_id: str, *, kind: PushTokenKind | None = None
+    ) -> DeletePushTokenResult:
+        """Deletes a device's tokens or, from feature level 3, one kind. Its feed entry goes with the last."""
+        request = push_pb2.DeletePushTokenRequest(
+            user_id=user_id, device_id=device_id, kind=None if kind is None else _KINDS[kind]
+        )
         header, response = await write(self._pipeline, "delete_push_token", request)
         return DeletePushTokenResult(header, response.deleted)
 
@@ -204,11 +352,8 @@ class Push:
             user_id=user_id, device_id=device_id, consistency=level, min_revision=min_revision
         )
         response = await self._failover.call(_TOKENS, request)
-        tokens = tuple(
-            PushToken(each.device_id, each.token.provider, each.token.token, each.pending)
-            for each in response.tokens
-        )
-        return PushTokenList(Header.of(response.header), tokens)
+        tokens, lost = map(PushToken.of, response.tokens), map(LostPushToken.of, response.lost_tokens)
+        return PushTokenList(Header.of(response.header), tuple(tokens), tuple(lost))
 
     async def lease(
         self, *, max_entries: int = 100, lease_s: float = 30.0, wait_s: float = 0.0
@@ -222,19 +367,16 @@ class Push:
         check_number("lease_s", lease_s, 1, PUSH_LEASE_S_MAX)
         request = push_pb2.LeasePushEntriesRequest(max_entries=max_entries)
         request.lease_duration.FromMilliseconds(round(lease_s * 1000))
-        clock = asyncio.get_running_loop().time
-        ends_at_s = clock() + wait_s
-        while True:
-            # Each poll is shorter than an attempt's timeout, so that a node that hangs is detected.
-            part_s = min(max(0.0, ends_at_s - clock()), self._failover.timeout_s / 4, _POLL_S_MAX)
-            request.wait.FromMilliseconds(round(part_s * 1000))
-            response = await self._failover.attempts(repeatable=True).call(_LEASE, request)
-            if response.entries or clock() >= ends_at_s:
-                return LeasePushResult(Header.of(response.header), tuple(map(PushEntry.of, response.entries)))
+        response = await long_polls.lease(
+            self._failover, _LEASE, request, wait_s=wait_s, leased=lambda each: each.entries
+        )
+        return LeasePushResult(Header.of(response.header), tuple(map(PushEntry.of, response.entries)))
 
     async def acknowledge(self, results: Sequence[PushResult]) -> AcknowledgePushResult:
-        """Reports the outcomes of 1 to 256 leased entries, skipping those whose lease has expired. Raises
-        ValueError."""
+        """Reports the outcomes of up to 256 leased entries, skipping those whose lease has expired. Without
+        results, no call is made and the header is all zeros. Raises ValueError."""
+        if not results:
+            return AcknowledgePushResult(Header.of(common_pb2.ResponseHeader()), 0)
         request = push_pb2.AcknowledgePushEntriesRequest(results=[each.to_message() for each in results])
         header, response = await write(self._pipeline, "acknowledge_push_entries", request)
         return AcknowledgePushResult(header, response.acknowledged)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX, PUSH_TOKEN_BYTES_MAX
+from kvraft.machine import features
 from kvraft.rpc.rules import check_count, check_most, invalid
+from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_device_id, check_user_id
 from kvraft.rpc.users.edit_checks import check_duration
-from kvraft.rpc.users.field_rules import validator
+from kvraft.rpc.users.field_rules import check_fields, validator
 from kvraft.rpc.users.receive_requests import PULL_WAIT_S_MAX
 from kvraft.v1 import push_pb2
 
@@ -22,6 +24,21 @@ def check_set_token(request: push_pb2.SetPushTokenRequest) -> None:
     if not request.token.token:
         raise invalid("token.token", "is empty; use DeletePushToken to delete a token")
     check_bytes("token.token", request.token.token, PUSH_TOKEN_BYTES_MAX)
+    _check_kind("kind", request.kind)
+
+
+@validator(push_pb2.DeletePushTokenRequest)
+def check_delete_token(request: push_pb2.DeletePushTokenRequest) -> None:
+    """Checks a DeletePushToken."""
+    check_fields(request)
+    _check_kind("kind", request.kind)
+
+
+def _check_kind(field: str, kind: int) -> None:
+    if kind not in push_pb2.PushTokenKind.values():
+        raise invalid(field, f"has unknown value {kind}")
+    if kind:
+        feature_level.require(features.PUSH_OWNERSHIP, field)
 
 
 @validator(push_pb2.LeasePushEntriesRequest)
@@ -36,7 +53,7 @@ def check_lease(request: push_pb2.LeasePushEntriesRequest) -> None:
 @validator(push_pb2.AcknowledgePushEntriesRequest)
 def check_acknowledge(request: push_pb2.AcknowledgePushEntriesRequest) -> None:
     """Checks an AcknowledgePushEntries."""
-    check_count("results", request.results, PUSH_ENTRIES_MAX)
+    check_count("results", request.results, PUSH_ENTRIES_MAX, least=0)
     for position, result in enumerate(request.results):
         field = f"results[{position}]"
         check_user_id(f"{field}.user_id", result.user_id)
@@ -46,3 +63,4 @@ def check_acknowledge(request: push_pb2.AcknowledgePushEntriesRequest) -> None:
         if result.outcome not in push_pb2.PushOutcome.values():
             raise invalid(f"{field}.outcome", f"has unknown value {result.outcome}")
         check_duration(f"{field}.retry_delay", result.retry_delay, 0, PUSH_LEASE_S_MAX)
+        _check_kind(f"{field}.token_kind", result.token_kind)

@@ -4,29 +4,22 @@
 
 from __future__ import annotations
 
-import asyncio
-import itertools
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from google.protobuf.message import Message
 
-from kvraft.api import errors
-from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.queues import push_feed
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.meters import idle
+from kvraft.rpc.users import feed_polling, push_completion
 from kvraft.rpc.users.checks import check_device_id, check_user_id
 from kvraft.rpc.users.push_requests import check_lease
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.v1 import push_pb2
-
-POLL_S = 0.05
-"""How often a waiting call reads the local feed. Polling keeps wake-ups out of the send path."""
-OTHER_CELLS_TURNS = 4
-"""The feeds of other cells are read at every fourth poll."""
 
 
 class PushServicer(UserService):
@@ -48,55 +41,67 @@ class PushServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision)
         user_of(state, request.user_id)
         response = push_pb2.ListPushTokensResponse(header=self._header())
-        for device_id, row in push_feed.of_user(state, request.user_id):
+        for device_id, row in push_feed.rows_of(state, request.user_id):
             if request.device_id in ("", device_id):
-                response.tokens.add(device_id=device_id, token=row.token, pending=bool(row.create_ms))
+                is_online = state.get(keys.session_key(request.user_id, device_id)) is not None
+                _describe(response, device_id, row, is_online=is_online)
         return response
 
     async def LeasePushEntries(
         self, request: push_pb2.LeasePushEntriesRequest, _context: Context
     ) -> push_pb2.LeasePushEntriesResponse:
         check_lease(request)
-        loop = asyncio.get_running_loop()
-        ends_at_s = loop.time() + request.wait.ToMilliseconds() / 1_000
-        is_numbered = request.HasField("request_id")
-        await self._node.fresh()
-        for turn in itertools.count():
-            is_over = loop.time() >= ends_at_s
-            is_ready = next(push_feed.ready(self._node.state), None) is not None
-            if not is_ready and self._node.cells.is_sharded and (is_over or turn % OTHER_CELLS_TURNS == 0):
-                is_ready = await self._is_ready_elsewhere()
-            # An idle worker writes nothing, unless it may be retrying a request that has a stored response.
-            if is_ready or (is_over and is_numbered):
-                response: push_pb2.LeasePushEntriesResponse = await self._write(request)
-                # A request ID can be used once, even if another worker was faster.
-                if response.entries or is_over or is_numbered:
-                    return response
-            elif is_over:
-                return push_pb2.LeasePushEntriesResponse(header=self._header())
-            with idle():
-                await asyncio.sleep(POLL_S)
-            if self._node.is_stopping:
-                break
-        raise errors.shutting_down()
+        has_request_id = request.HasField("request_id")
 
-    async def _is_ready_elsewhere(self) -> bool:
-        """Returns whether the feed of another cell has an entry. A cell that does not respond has none."""
-        cells = self._node.cells
-        start, end = push_feed.READY
+        async def lease() -> push_pb2.LeasePushEntriesResponse | None:
+            response: push_pb2.LeasePushEntriesResponse = await self._write(request)
+            await push_completion.complete(self._read_available, response.entries)
+            # A request ID can be used once, even if another worker was faster.
+            return response if response.entries or has_request_id else None
 
-        async def is_ready(cell_id: int) -> bool:
-            request = ReadRowsRequest(ranges=[{"start": start, "end": end, "limit": 1}])
-            response = await cells.optional(cell_id, lambda: cells.read_rows(cell_id, request))
-            return response is not None and bool(response.pages[0].rows)
+        wait_s = request.wait.ToMilliseconds() / 1_000
+        leased = await feed_polling.poll(
+            self._node, lambda _: push_feed.READY, lease, wait_s=wait_s, has_request_id=has_request_id
+        )
+        return leased or push_pb2.LeasePushEntriesResponse(header=self._header())
 
-        others = set(cells.shard_map().owners) - {cells.cell_id}
-        tasks = [asyncio.create_task(is_ready(cell_id)) for cell_id in others]
-        try:
-            for task in asyncio.as_completed(tasks):
-                if await task:
-                    return True
-            return False
-        finally:
-            for each in tasks:
-                each.cancel()
+
+def _describe(
+    response: push_pb2.ListPushTokensResponse, device_id: str, row: row_pb2.PushRow, *, is_online: bool
+) -> None:
+    """Adds what a row says about a device."""
+    for kind in push_feed.KINDS:
+        if (registration := push_feed.registration_of(row, kind)).lose_ms:
+            lost = response.lost_tokens.add(
+                device_id=device_id, kind=kind, reason=push_pb2.PUSH_TOKEN_LOSS_REJECTED
+            )
+            lost.lose_time.FromMilliseconds(registration.lose_ms)
+            if registration.is_taken_over:
+                lost.reason = push_pb2.PUSH_TOKEN_LOSS_TAKEN_OVER
+    if not push_feed.has_token(row):
+        return
+    listed = response.tokens.add(
+        device_id=device_id,
+        token=row.token if row.HasField("token") else None,
+        voip_token=row.voip_token if row.HasField("voip_token") else None,
+        pending=bool(row.create_ms),
+        state=push_pb2.PUSH_STATE_ONLINE if is_online else _offline_state(row),
+        attempts=row.attempts,
+        last_outcome=row.last_outcome,
+        last_alerted=row.last_alerted,
+    )
+    for field, time_ms in (
+        (listed.pending_time, row.create_ms),
+        (listed.return_time, row.return_ms),
+        (listed.last_attempt_time, row.last_attempt_ms),
+    ):
+        if time_ms:
+            field.FromMilliseconds(time_ms)
+
+
+def _offline_state(row: row_pb2.PushRow) -> push_pb2.PushState:
+    if row.lease_revision:
+        return push_pb2.PUSH_STATE_LEASED
+    if row.return_ms:
+        return push_pb2.PUSH_STATE_DELAYED
+    return push_pb2.PUSH_STATE_WAITING if row.create_ms else push_pb2.PUSH_STATE_IDLE

@@ -1,1 +1,7 @@
-"""Push tokens (`push_tokens`), the commands of push workers (`push_leases`), and `push_check`."""
+"""Push notifications.
+
+push_tokens                 the commands that set and delete tokens
+token_claims, old_tokens    the one holder of each token; tokens from below feature level 3
+push_leases, alerts         the commands of push workers; what a leased entry shows
+push_check                  invariant checks
+"""

@@ -14,6 +14,7 @@ from kvraft.machine.users.core.invariants import (
     read_row,
 )
 from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
 
 
@@ -28,6 +29,15 @@ def check_token(report: Report, user_id: str, device_id: str, encoded: bytes) ->
     if not has_device(state, user_id, device_id):
         report.found(DANGLING_REFERENCE, subject, "has a push token, but is not registered")
         return
+    if not push_feed.has_token(row):
+        if row.create_ms or queues.find(state, user_id, device_id).push:
+            report.found(MISPLACED_INDEX, subject, "has no push token, but is in the push feed")
+        return
+    for kind in () if report.is_sharded else push_feed.KINDS:
+        held = token_claims.of(row, user_id, device_id, kind)
+        stored = read_row(token_claims.Claim.FromString, state.get(token_claims.key(held.token)))
+        if held.version and stored != held:
+            report.found(MISPLACED_INDEX, subject, "has a push token that is not claimed for it")
     is_online = state.get(keys.session_key(user_id, device_id)) is not None
     newest_seq = push_feed.newest_seq(state, user_id, device_id)
     if row.create_ms and (is_online or not newest_seq):

@@ -5,61 +5,68 @@ from __future__ import annotations
 from itertools import islice
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX
-from kvraft.machine.users.core import keys, placement
+from kvraft.machine import features, work
+from kvraft.machine.users.core import placement
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.push import push_tokens
+from kvraft.machine.users.push import alerts, old_tokens, push_tokens
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.push_feed import OpenPush
-from kvraft.machine.users.queues.queue_rows import EntryRow
-from kvraft.v1 import message_pb2, push_pb2
+from kvraft.v1 import push_pb2
 
 ENTRIES_DEFAULT = 100
 LEASE_MS_DEFAULT = 30_000
-_ALERT_SEARCH_MAX = 100
-"""Messages at the end of a queue that are searched for one to announce."""
-_SILENT = (message_pb2.CONTENT_TYPE_RECEIPT, message_pb2.CONTENT_TYPE_EVENT)
+CLAIM_WAIT_MS = 1_000
+"""How long an entry waits while another cell decides on its old token."""
 
 
 @command("lease_push_entries", work=PUSH_ENTRIES_MAX * PLAIN_WORK)
 def lease(space: UserSpace, request: push_pb2.LeasePushEntriesRequest) -> Steps:
-    """Leases the oldest entries."""
+    """Leases the oldest entries. It leases fewer if their alerts take much work."""
     chosen = list(islice(push_feed.ready(space.state), request.max_entries or ENTRIES_DEFAULT))
-    yield len(chosen) * PLAIN_WORK
+    has_claims = bool(chosen) and space.level >= features.PUSH_OWNERSHIP
+    yield work.ENDLESS if has_claims else len(chosen) * PLAIN_WORK
+    if has_claims:
+        for _, user_id, device_id in chosen:
+            if old_tokens.claim(space, user_id, device_id):
+                _delay(OpenPush(space, user_id, device_id))
+            yield 0
+        old_tokens.advance(space, chosen[0][1])
     response = push_pb2.LeasePushEntriesResponse()
     for _, user_id, device_id in chosen:
-        queue = queues.find(space.state, user_id, device_id)
+        if has_claims and response.entries and space.work > work.COMMAND_WORK_MAX:
+            break
         push = OpenPush(space, user_id, device_id)
+        if not (row := push.row).ready_ms:  # its claim has lost, or is pending
+            continue
+        queue = queues.find(space.state, user_id, device_id)
         push.hide(request.lease_duration.ToMilliseconds() or LEASE_MS_DEFAULT)
-        row = push.row
         row.lease_revision, row.leased_seq = space.revision, queue.next_seq - 1
         row.attempts += 1
-        push.close()
         entry = response.entries.add(
             user_id=user_id,
             device_id=device_id,
-            token=row.token,
+            token=row.token if row.HasField("token") else None,
+            voip_token=row.voip_token if row.HasField("voip_token") else None,
             lease_revision=space.revision,
             waiting_messages=queue.live,
             attempt=row.attempts,
         )
         entry.create_time.FromMilliseconds(row.create_ms)
-        _add_alert(space, entry, row.notified_seq)
+        yield from alerts.fill(space, entry, row)
+        if has_claims:
+            row.last_attempt_ms, row.last_alerted = space.clock_ms, entry.HasField("alert")
+            row.ClearField("last_outcome")
+        push.close()
         yield 0
     return response
 
 
-def _add_alert(space: UserSpace, entry: push_pb2.PushEntry, after_seq: int) -> None:
-    bounds = keys.entry_range(keys.queue_key(entry.user_id, entry.device_id), after_seq + 1)
-    for _, row in islice(space.state.scan(*bounds, reverse=True), _ALERT_SEARCH_MAX):
-        space.looked_at += 1
-        message = queues.message_of(space.state, EntryRow.decode(row))
-        if message.content_type not in _SILENT and message.sender_id != entry.user_id:
-            alert = entry.alert
-            alert.sender_id, alert.group_id = message.sender_id, message.group_id
-            alert.content_type = message.content_type
-            return
+def _delay(push: OpenPush) -> None:
+    if push.row.ready_ms:
+        push.hide(CLAIM_WAIT_MS)
+        push.close()
 
 
 @command("acknowledge_push_entries", work=PUSH_ENTRIES_MAX * PLAIN_WORK)
@@ -75,8 +82,11 @@ def acknowledge(
         if not result.lease_revision or push.row.lease_revision != result.lease_revision:
             continue
         acknowledged += 1
-        if result.outcome == push_pb2.PUSH_OUTCOME_TOKEN_INVALID:
-            push_tokens.remove(space, result.user_id, result.device_id)
+        if space.level >= features.PUSH_OWNERSHIP:
+            push.row.last_outcome = result.outcome or push_pb2.PUSH_OUTCOME_SENT
+        kind = result.token_kind or push_feed.ALERT
+        if result.outcome == push_pb2.PUSH_OUTCOME_TOKEN_INVALID and push_feed.token_of(push.row, kind).token:
+            _rejected(space, push, kind)
             continue
         if result.outcome != push_pb2.PUSH_OUTCOME_RETRY:
             _sent(space, push, result.user_id, result.device_id)
@@ -88,8 +98,22 @@ def acknowledge(
     return push_pb2.AcknowledgePushEntriesResponse(acknowledged=acknowledged)
 
 
+def _rejected(space: UserSpace, push: OpenPush, kind: int) -> None:
+    """Deletes a token unless it was set during the lease. The entry returns if a token is left."""
+    is_renewed = push_feed.registration_of(push.row, kind).is_renewed
+    other_kind = push_feed.VOIP if kind == push_feed.ALERT else push_feed.ALERT
+    if is_renewed or push_feed.token_of(push.row, other_kind).token:
+        push.make_ready()
+    if is_renewed:
+        push.close()
+    else:
+        push_tokens.lose(space, push, kind, is_taken_over=False)
+
+
 def _sent(space: UserSpace, push: OpenPush, user_id: str, device_id: str) -> None:
     push.row.notified_seq = push.row.leased_seq
+    if space.level >= features.PUSH_OWNERSHIP:
+        push.row.notified_revision = push.row.lease_revision
     push.remove_entry()
     queue = OpenQueue(space, user_id, device_id)
     first_new = push.row.notified_seq + 1

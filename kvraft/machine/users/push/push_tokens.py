@@ -2,63 +2,167 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine import features
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.push import old_tokens, token_claims
+from kvraft.machine.users.push.token_claims import Claim
 from kvraft.machine.users.queues import push_feed
 from kvraft.machine.users.queues.open_queue import OpenQueue
-from kvraft.machine.users.queues.push_feed import OpenPush
+from kvraft.machine.users.queues.push_feed import ALERT, KINDS, OpenPush, registration_of, token_of
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import push_pb2
 
 
-@command("set_push_token")
+def _reads(request: push_pb2.SetPushTokenRequest) -> Callable[[StateReader], None]:
+    def read(state: StateReader) -> None:
+        if (claim := token_claims.find(state, token_claims.digest(request.token))) is not None:
+            state.get(token_claims.holder_slot(claim))  # fails if the holder's cell is unavailable
+
+    return read
+
+
+def _awaits(state: StateReader, request: push_pb2.SetPushTokenRequest) -> list[str | int]:
+    row = push_feed.find(state, request.user_id, request.device_id) or row_pb2.PushRow()
+    registration = registration_of(row, request.kind or ALERT)
+    previous = [registration.previous_shard] if registration.HasField("previous_shard") else []
+    return [token_claims.digest(request.token).hex(), *previous]
+
+
+@command("set_push_token", reads=_reads, awaits=_awaits)
 def set_token(
     space: UserSpace, request: push_pb2.SetPushTokenRequest
 ) -> push_pb2.SetPushTokenResponse | Failed:
-    """Sets a token. A new token ends the entry's lease, whose outcome concerns the old one."""
-    if not has_device(space.state, request.user_id, request.device_id):
-        return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
-    push = OpenPush(space, request.user_id, request.device_id)
-    if push.row.token != request.token:
-        push.row.token.CopyFrom(request.token)
-        _reset(space, push, request.user_id, request.device_id)
+    """Sets a token, and takes it from any other device."""
+    user_id, device_id, kind = request.user_id, request.device_id, request.kind or ALERT
+    if not has_device(space.state, user_id, device_id):
+        return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    has_claims = space.level >= features.PUSH_OWNERSHIP
+    if has_claims:
+        if effects.Route(space, user_id, [token_claims.digest(request.token).hex()]).is_full():
+            return Failed(Reason.OUTBOX_FULL)
+        old_tokens.advance(space, user_id)
+    push = OpenPush(space, user_id, device_id)
+    if token_of(push.row, kind) != request.token:
+        _clear(space, push, kind)
+        token_of(push.row, kind).CopyFrom(request.token)
+        if kind == ALERT or not push.exists:  # the outcome of a lease concerns the old token
+            _reset(space, push)
+    if has_claims:
+        _register(space, push, kind)
     return push_pb2.SetPushTokenResponse()
+
+
+def _register(space: UserSpace, push: OpenPush, kind: int) -> None:
+    """Makes a device the holder of its token, and closes the row."""
+    own = token_claims.of(push.row, push.user_id, push.device_id, kind)
+    found = token_claims.find(space.foreign, own.token)
+    if found == own and not push.row.lease_revision:
+        return
+    other = None if found is None or found.holder == own.holder else found
+    latest = max(own.version, 0 if found is None else found.version)
+    own.version = max(old_tokens.VERSIONS_END + space.clock_ms, latest + 1)
+    registration = registration_of(push.row, kind)
+    registration.Clear()
+    registration.version, registration.is_renewed = own.version, bool(push.row.lease_revision)
+    if other is not None:
+        registration.previous_shard = token_claims.holder_shard(other)
+    push.close()
+    token_claims.claim(space, push.user_id, own)
+    if other is not None:  # the token's shard does so too, but the caller cannot wait for that
+        token_claims.release(space, push.user_id, other)
+
+
+@effects.handler("release_token", early=True)
+def _release(space: UserSpace, _: Sequence[int], effect: Effect) -> None:
+    lost: Claim = effect.body
+    for user_id in token_claims.candidates(space.state, lost):
+        space.looked_at += 1
+        for device_id, row in list(push_feed.of_user(space.state, user_id)):
+            for kind in KINDS:
+                held = token_claims.of(row, user_id, device_id, kind)
+                if (held.token, held.holder) == (lost.token, lost.holder) and held.version <= lost.version:
+                    lose(space, OpenPush(space, user_id, device_id), kind, is_taken_over=True)
+                    return
+
+
+def lose(space: UserSpace, push: OpenPush, kind: int, *, is_taken_over: bool) -> None:
+    """Deletes a token that was taken over or rejected, records why, and closes the row."""
+    _clear(space, push, kind)
+    if space.level >= features.PUSH_OWNERSHIP:
+        registration = registration_of(push.row, kind)
+        registration.lose_ms, registration.is_taken_over = max(1, space.clock_ms), is_taken_over
+    _close(space, push)
 
 
 @command("delete_push_token")
 def delete_token(
     space: UserSpace, request: push_pb2.DeletePushTokenRequest
 ) -> push_pb2.DeletePushTokenResponse:
-    """Deletes a token, if there is one."""
-    return push_pb2.DeletePushTokenResponse(deleted=remove(space, request.user_id, request.device_id))
+    """Deletes a token, or both."""
+    deleted = remove(space, request.user_id, request.device_id, [request.kind] if request.kind else KINDS)
+    return push_pb2.DeletePushTokenResponse(deleted=deleted)
 
 
-def remove(space: UserSpace, user_id: str, device_id: str) -> bool:
-    """Deletes a device's token and entry. Returns whether it had a token."""
+def remove(space: UserSpace, user_id: str, device_id: str, kinds: Sequence[int] = KINDS) -> bool:
+    """Deletes a device's tokens, and with the last one its entry. Returns whether it had one of them."""
     push = OpenPush(space, user_id, device_id)
-    if push.exists:
+    had_token = any(token_of(push.row, kind).token for kind in kinds)
+    if had_token or any(registration_of(push.row, kind).lose_ms for kind in kinds):
+        for kind in kinds:
+            _clear(space, push, kind)
+        _close(space, push)
+    return had_token
+
+
+def _clear(space: UserSpace, push: OpenPush, kind: int) -> None:
+    """Removes a token and its registration from an open row."""
+    if registration_of(push.row, kind).version:
+        token_claims.unclaim(
+            space, push.user_id, token_claims.of(push.row, push.user_id, push.device_id, kind)
+        )
+    push.row.ClearField("token" if kind == ALERT else "voip_token")
+    push.row.ClearField("registration" if kind == ALERT else "voip_registration")
+
+
+def _close(space: UserSpace, push: OpenPush) -> None:
+    """Writes a row from which a token was removed."""
+    if push_feed.has_token(push.row):
+        push.close()
+        return
+    if any(registration_of(push.row, kind).lose_ms for kind in KINDS):
+        push.remove_entry()
+        push.close()
+    else:
         push.delete()
-        queue = OpenQueue(space, user_id, device_id)
+    if push.exists:
+        queue = OpenQueue(space, push.user_id, push.device_id)
         queue.row.push = push_feed.NO_TOKEN
         queue.close()
-    return push.exists
 
 
 def session_changed(space: UserSpace, user_id: str, device_id: str) -> None:
     """Updates the entry of a device whose session has just been opened or ended."""
-    if space.get(push_feed.token_key(user_id, device_id)) is not None:
-        _reset(space, OpenPush(space, user_id, device_id), user_id, device_id)
+    if space.get(push_feed.token_key(user_id, device_id)) is None:
+        return
+    if (push := OpenPush(space, user_id, device_id)).exists:
+        _reset(space, push)
 
 
-def _reset(space: UserSpace, push: OpenPush, user_id: str, device_id: str) -> None:
-    """Treats every queued message as not yet notified."""
-    queue = OpenQueue(space, user_id, device_id)
+def _reset(space: UserSpace, push: OpenPush) -> None:
+    """Treats every queued message as not yet notified, and closes the row."""
+    queue = OpenQueue(space, push.user_id, push.device_id)
     push.remove_entry()
-    push.row.notified_seq = 0
-    if space.get(keys.session_key(user_id, device_id)) is not None:
+    push.row.notified_seq = push.row.notified_revision = 0
+    if space.get(keys.session_key(push.user_id, push.device_id)) is not None:
         queue.row.push = push_feed.ONLINE
     elif queue.row.live:
         queue.row.push = push_feed.PENDING

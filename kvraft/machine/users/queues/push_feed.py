@@ -1,6 +1,6 @@
 """Push tokens and the feed of offline devices with waiting messages.
 
-    04 <S> 01 <user> 00 n <device>      a `PushRow`: the token and the state of the device's entry
+    04 <S> 01 <user> 00 n <device>      a `PushRow`: the tokens and the state of the device's entry
     0d <ready> <user> 00 <device>       entries that can be leased, oldest first; an index that can be rebuilt
 
 An entry that is leased or delayed has a timer instead of a row in the index. `QueueRow.push` mirrors the
@@ -16,9 +16,12 @@ from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys, placement, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import push_pb2
 
 NO_TOKEN, IDLE, ONLINE, PENDING = range(4)
 """Values of `QueueRow.push`. IDLE: the device is offline and has no entry. PENDING: it has one."""
+
+ALERT, VOIP = KINDS = push_pb2.PUSH_TOKEN_KIND_ALERT, push_pb2.PUSH_TOKEN_KIND_VOIP
 
 TIMER = b"p"
 TAG = b"n"
@@ -37,14 +40,39 @@ def ready_key(ready_ms: int, user_id: str, device_id: str) -> bytes:
     return _READY + ready_ms.to_bytes(8) + user_id.encode() + b"\0" + device_id.encode()
 
 
+def token_of(row: row_pb2.PushRow, kind: int) -> push_pb2.PushToken:
+    """Returns the field of a row for one kind of token."""
+    return row.voip_token if kind == VOIP else row.token
+
+
+def registration_of(row: row_pb2.PushRow, kind: int) -> row_pb2.PushRow.Registration:
+    """Returns the field of a row for the registration of one kind of token."""
+    return row.voip_registration if kind == VOIP else row.registration
+
+
+def has_token(row: row_pb2.PushRow) -> bool:
+    """Returns whether a row has a token, and does not only record the loss of one."""
+    return row.HasField("token") or row.HasField("voip_token")
+
+
+def is_unclaimed(row: row_pb2.PushRow) -> bool:
+    """Returns whether a row has a token from below feature level 3 that other devices may have too."""
+    return row.HasField("token") and not row.registration.version
+
+
 def find(state: StateReader, user_id: str, device_id: str) -> row_pb2.PushRow | None:
     """Returns the row of a device, if it has a token."""
-    row = state.get(token_key(user_id, device_id))
-    return None if row is None else row_pb2.PushRow.FromString(row)
+    row = row_pb2.PushRow.FromString(state.get(token_key(user_id, device_id)) or b"")
+    return row if has_token(row) else None
 
 
 def of_user(state: StateReader, user_id: str) -> Iterator[tuple[str, row_pb2.PushRow]]:
     """Yields the ID and row of each device of a user that has a token."""
+    return (each for each in rows_of(state, user_id) if has_token(each[1]))
+
+
+def rows_of(state: StateReader, user_id: str) -> Iterator[tuple[str, row_pb2.PushRow]]:
+    """Like `of_user`, including the devices that have lost their tokens."""
     start, end = keys.of_user_range(user_id, TAG)
     for row_key, row in state.scan(start, end):
         yield keys.last_part(row_key, start), row_pb2.PushRow.FromString(row)
@@ -65,19 +93,16 @@ def newest_seq(state: StateReader, user_id: str, device_id: str) -> int:
 
 
 class OpenPush:
-    """The token and entry of a device while a command changes them."""
+    """The tokens and entry of a device while a command changes them."""
 
     def __init__(self, space: UserSpace, user_id: str, device_id: str) -> None:
         self._space = space
-        self._device = user_id, device_id
+        self.user_id, self.device_id = user_id, device_id
         self._key = token_key(user_id, device_id)
         self._previous = space.get(self._key)
         self.row = row_pb2.PushRow.FromString(self._previous or b"")
-
-    @property
-    def exists(self) -> bool:
+        self.exists = has_token(self.row)
         """Whether the device had a token when this was opened."""
-        return self._previous is not None
 
     def make_ready(self) -> None:
         """Puts the entry at the end of the feed, creating it if necessary."""
@@ -85,7 +110,7 @@ class OpenPush:
         row = self.row
         row.ready_ms = max(1, self._space.clock_ms)
         row.create_ms = row.create_ms or row.ready_ms
-        self._space.put(ready_key(row.ready_ms, *self._device), keys.NO_ROW, None)
+        self._space.put(ready_key(row.ready_ms, self.user_id, self.device_id), keys.NO_ROW, None)
 
     def hide(self, duration_ms: int) -> None:
         """Takes the entry out of the feed for a time, and ends its lease if it has one."""
@@ -101,17 +126,22 @@ class OpenPush:
     def _unlist(self) -> None:
         row = self.row
         if row.ready_ms:
-            self._space.delete(ready_key(row.ready_ms, *self._device), keys.NO_ROW)
+            self._space.delete(ready_key(row.ready_ms, self.user_id, self.device_id), keys.NO_ROW)
         if row.return_ms:
             timers.delete(self._space, row.return_ms, TIMER, self._key)
         row.ready_ms = row.return_ms = row.lease_revision = row.leased_seq = 0
+        for registration in (row.registration, row.voip_registration):
+            if registration.is_renewed:
+                registration.is_renewed = False
 
     def close(self) -> None:
         """Writes the row."""
-        self._space.put(self._key, self.row.SerializeToString(deterministic=True), self._previous)
+        encoded = self.row.SerializeToString(deterministic=True)
+        self._space.put(self._key, encoded, self._previous)
+        self._previous = encoded
 
     def delete(self) -> None:
-        """Deletes the token and the entry."""
+        """Deletes the row and the entry."""
         assert self._previous is not None, "the device has no token"
         self._unlist()
         self._space.delete(self._key, self._previous)

@@ -1,0 +1,193 @@
+"""What a leased entry shows: the message to announce, and the badge count."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from functools import cache, partial
+from itertools import islice, takewhile
+
+from kvraft.internal.v1 import row_pb2
+from kvraft.machine import features, work
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import conversation_rows, keys, placement
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import conversations, history_rows, unread
+from kvraft.machine.users.history.conversations import Conversation
+from kvraft.machine.users.history.history_rows import Thread
+from kvraft.machine.users.queues import missed, queues
+from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2, push_pb2
+from kvraft.v1.message_pb2 import Message
+
+Alert = push_pb2.PushEntry.Alert
+SEARCH_MAX = 100
+"""Entries at the end of a conversation's history, or below feature level 3 of a queue, that are searched."""
+_CONVERSATIONS_MAX = 2_000
+"""Conversations that one entry examines for its badge count, or for missed messages."""
+_CONVERSATION_WORK = 5
+_SILENT = (message_pb2.CONTENT_TYPE_RECEIPT, message_pb2.CONTENT_TYPE_EVENT)
+
+
+def fill(space: UserSpace, entry: push_pb2.PushEntry, row: row_pb2.PushRow) -> Iterator[int]:
+    """Sets the alert and the badge count of an entry, in steps."""
+    if space.level < features.PUSH_OWNERSHIP:
+        alert = _newest(space, entry, row)
+    else:
+        alert = yield from _newest_unread(space, entry, row)
+        for step in _count_unread(space.state, entry, partial(placement.serves, space)):
+            space.looked_at += step
+            yield 0
+    if alert is not None:
+        entry.alert.CopyFrom(alert)
+
+
+def _new_entries(space: UserSpace, entry: push_pb2.PushEntry, row: row_pb2.PushRow) -> Iterator[EntryRow]:
+    """Yields the queue's entries since the last notification, newest first. It may pause between them."""
+    start, end = keys.entry_range(keys.queue_key(entry.user_id, entry.device_id), row.notified_seq + 1)
+    while batch := list(islice(space.state.scan(start, end, reverse=True), 8)):
+        end = batch[-1][0]
+        for _, encoded in batch:
+            yield EntryRow.decode(encoded)
+
+
+def _newest(space: UserSpace, entry: push_pb2.PushEntry, row: row_pb2.PushRow) -> Alert | None:
+    for queued in islice(_new_entries(space, entry, row), SEARCH_MAX):
+        space.looked_at += 1
+        message = queues.message_of(space.state, queued)
+        if message.content_type not in _SILENT and message.sender_id != entry.user_id:
+            return Alert(
+                sender_id=message.sender_id, group_id=message.group_id, content_type=message.content_type
+            )
+    return None
+
+
+def _newest_unread(
+    space: UserSpace, entry: push_pb2.PushEntry, row: row_pb2.PushRow
+) -> Generator[int, None, Alert | None]:
+    user_id = entry.user_id
+    if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
+        return None
+
+    @cache
+    def is_muted(conversation: missed.Conversation) -> bool:
+        return conversation_rows.is_muted(space.state, user_id, *conversation, space.clock_ms)
+
+    for queued in _new_entries(space, entry, row):
+        encoded = queues.encoded_message(space.state, queued)
+        space.looked_at += 1 + work.of_row(encoded)
+        message = Message.FromString(encoded)
+        if message.event.HasField("synchronize"):
+            for each in _missed_conversations(space, user_id, message.event.synchronize, row):
+                after = message.event.synchronize.after_revision
+                if not is_muted(each) and (alert := _from_history(space, user_id, each, after, row)):
+                    return alert
+                yield 0
+        elif queued.expire_ms > space.clock_ms and _may_alert(space, user_id, message):
+            conversation = missed.conversation_of(message, user_id)
+            if not is_muted(conversation) and not _is_read(space, user_id, conversation, queued):
+                return _alert_of(message, queued.revision)
+        yield 0
+    return None
+
+
+def _may_alert(space: UserSpace, user_id: str, message: Message) -> bool:
+    is_gone = 0 < message.disappear_time.ToMilliseconds() <= space.clock_ms
+    return message.content_type not in _SILENT and message.sender_id != user_id and not is_gone
+
+
+def _alert_of(message: Message, revision: int) -> Alert:
+    """Returns the alert for a message."""
+    return Alert(
+        sender_id=message.sender_id,
+        group_id=message.group_id,
+        content_type=message.content_type,
+        message_id=message.message_id,
+        revision=revision,
+    )
+
+
+def _is_read(space: UserSpace, user_id: str, conversation: missed.Conversation, queued: EntryRow) -> bool:
+    """Returns whether the user has marked as read, or replied to, this message or a later one."""
+    if queued.was_scheduled:  # its revision precedes its delivery
+        return False
+    place = history_rows.view_of(user_id, *conversation)
+    view = history_rows.decode_thread(space.get(place.thread()) or b"")
+    if queued.revision > view.last_revision:
+        return False
+    if queued.revision <= view.read_revision or view.seen_number >= view.last_number:
+        return True
+    is_local = placement.serves(space, conversation[1] or user_id)
+    logged = conversations.find_entry(space.state, place.log(), queued.revision) if is_local else None
+    return logged is not None and logged.number <= view.seen_number
+
+
+def _missed_conversations(
+    space: UserSpace, user_id: str, event: message_pb2.MessageEvent.Synchronize, row: row_pb2.PushRow
+) -> list[missed.Conversation]:
+    if event.WhichOneof("conversation"):
+        return [(event.peer_id, event.group_id)]
+    listed = islice(conversations.by_activity(space.state, user_id), _CONVERSATIONS_MAX)
+    active = takewhile(lambda each: int.from_bytes(each[0][:8]) > row.notified_revision, listed)
+    return [conversation_rows.ids_of(place.name) for _, place in active]
+
+
+def _from_history(
+    space: UserSpace, user_id: str, conversation: missed.Conversation, after: int, row: row_pb2.PushRow
+) -> Alert | None:
+    """Returns the alert for the newest unread message after a revision, unless it has been announced."""
+    space.looked_at += _CONVERSATION_WORK
+    place, group_id = history_rows.view_of(user_id, *conversation), conversation[1]
+    view = history_rows.decode_thread(space.get(place.thread()) or b"")
+    if view.listed_revision() <= row.notified_revision or view.seen_number >= view.last_number:
+        return None
+    if not placement.serves(space, group_id or user_id):
+        is_message = 0 < view.messages_from <= view.last_number and view.last_revision > after
+        return Alert(group_id=group_id, revision=view.last_revision) if is_message else None
+    found = conversations.find(space.state, place)
+    entries = () if found is None else found.entries(max(after, row.notified_revision), reverse=True)
+    for each in islice(entries, SEARCH_MAX):
+        space.looked_at += work.of_row(each.message)
+        if each.number <= view.seen_number:
+            break
+        message = Message.FromString(each.message)
+        if each.kind == history_rows.MESSAGE and _may_alert(space, user_id, message):
+            return _alert_of(message, each.revision)
+    return None
+
+
+def _count_unread(
+    state: StateReader, entry: push_pb2.PushEntry, is_readable: Callable[[str], bool]
+) -> Iterator[int]:
+    """Sets the badge count from the rows of the owners that are readable. Yields the work of each step."""
+    user_id = entry.user_id
+    entry.unread_count, uncounted = unread.find(state, keys.user_key(user_id))
+    found = conversations.without_stored_counts(state, user_id, history_rows.GROUP, uncounted)
+    views = list(islice(found, _CONVERSATIONS_MAX))
+    entry.approximate = len(views) == _CONVERSATIONS_MAX
+    yield len(views)
+    for place, view in views:
+        if view.last_number <= view.seen_number:
+            continue
+        if is_readable(conversation_rows.ids_of(place.name)[1] or user_id):
+            conversation = conversations.find(state, place)
+        else:
+            conversation, entry.approximate = Conversation(state, place, view, place.log(), Thread()), True
+        entry.unread_count += 0 if conversation is None else conversation.unread_count()
+        yield _CONVERSATION_WORK
+
+
+def completed(state: StateReader, entry: push_pb2.PushEntry) -> push_pb2.PushEntry:
+    """Returns an approximate entry as it is with the rows of all cells."""
+    exact = push_pb2.PushEntry()
+    exact.CopyFrom(entry)
+    for _ in _count_unread(state, exact, lambda _: True):
+        pass
+    if entry.alert.group_id and not entry.alert.message_id:
+        log = history_rows.group_log(entry.alert.group_id)
+        found = conversations.find_entry(state, log, entry.alert.revision)
+        if found is not None and found.kind == history_rows.MESSAGE:
+            exact.alert.CopyFrom(_alert_of(Message.FromString(found.message), found.revision))
+        else:
+            exact.ClearField("alert")
+    return exact
