@@ -148,6 +148,16 @@ def delete(
     return contact_pb2.DeleteContactResponse(deleted=True)
 
 
+def unmute(space: UserSpace, user_id: str, contact_id: str) -> None:
+    """Clears `mute_until` of a contact, if the user has it."""
+    contact = find(space.state, user_id, contact_id)
+    if contact is not None and contact.HasField("mute_until"):
+        change = contact_pb2.ContactUpdate(
+            contact={"contact_id": contact_id}, update_mask={"paths": ["mute_until"]}
+        )
+        _update(space, user_id, (change,))
+
+
 def _update(
     space: UserSpace, user_id: str, updates: Sequence[contact_pb2.ContactUpdate]
 ) -> list[contact_pb2.Contact] | Failed:

@@ -1,0 +1,41 @@
+"""Invariant checks of a user's conversation settings."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from kvraft.machine.users.core import conversation_rows, timers
+from kvraft.machine.users.core.conversation_rows import Pool
+from kvraft.machine.users.core.invariants import MISPLACED_INDEX, Report
+
+
+def deadline(row: bytes) -> int:
+    """Returns the deadline of a row's timer."""
+    return conversation_rows.decode(row).due_ms
+
+
+class ConversationCheck:
+    """Receives the rows of one user."""
+
+    def __init__(self, report: Report, user_id: str, subject: str) -> None:
+        self._report = report
+        self._user_id = user_id
+        self._subject = subject
+        self._stored: dict[int, int] = {}
+        self._counted = Counter[int]()
+
+    def row(self, name: bytes, encoded: bytes) -> None:
+        if not name:
+            self._stored = dict(enumerate(conversation_rows.counts(self._report.state, self._user_id)))
+            return
+        row, row_key = conversation_rows.decode(encoded), conversation_rows.key(self._user_id, name)
+        self._counted[row.pool] += 1
+        timer = self._report.state.get(timers.key(row.due_ms, conversation_rows.TIMER, row_key))
+        if timer is None and (row.due_ms or row.pool is Pool.NONE):
+            detail = f"the settings of conversation {name[1:].decode()!r} have no timer"
+            self._report.found(MISPLACED_INDEX, self._subject, detail)
+
+    def finish(self) -> None:
+        for pool in (Pool.OWN, Pool.KNOWN, Pool.STRANGER):
+            what = f"{pool.name.lower()} conversation settings"
+            self._report.compare(self._subject, what, self._stored.get(pool, 0), self._counted[pool])
