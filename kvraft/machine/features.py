@@ -58,5 +58,7 @@ CONVERSATION_CONTROLS = 3
 """Moderation, suspension, admins-only groups, muting, clearing and disappearing messages."""
 PUSH_OWNERSHIP = 3
 """A push token belongs to one device, and alerts honor read markers and muting."""
+RECEIPTS_ACROSS_GAPS = 3
+"""A read receipt also reaches the senders from before entries that the reader has missed."""
 CHANGE_FEED = 3
 """Changes are recorded for the subscriptions of the back end."""

@@ -286,14 +286,16 @@ class Effect(_message.Message):
         revision: int
         def __init__(self, group_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
     class Marker(_message.Message):
-        __slots__ = ("after_revision", "notifies", "blocked_ids")
+        __slots__ = ("after_revision", "notifies", "blocked_ids", "spans")
         AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
         NOTIFIES_FIELD_NUMBER: _ClassVar[int]
         BLOCKED_IDS_FIELD_NUMBER: _ClassVar[int]
+        SPANS_FIELD_NUMBER: _ClassVar[int]
         after_revision: int
         notifies: bool
         blocked_ids: _containers.RepeatedScalarFieldContainer[str]
-        def __init__(self, after_revision: _Optional[int] = ..., notifies: _Optional[bool] = ..., blocked_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+        spans: _containers.RepeatedScalarFieldContainer[int]
+        def __init__(self, after_revision: _Optional[int] = ..., notifies: _Optional[bool] = ..., blocked_ids: _Optional[_Iterable[str]] = ..., spans: _Optional[_Iterable[int]] = ...) -> None: ...
     class FeedErasure(_message.Message):
         __slots__ = ("user_id", "shard")
         USER_ID_FIELD_NUMBER: _ClassVar[int]

@@ -6,11 +6,12 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine import shards
 from kvraft.machine.users.changes import change_rows
-from kvraft.machine.users.core import keys, outbox, timers
+from kvraft.machine.users.core import conversation_rows, keys, outbox, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import history_rows
 from kvraft.machine.users.media import media, media_rows
+from kvraft.machine.users.push import old_tokens
 from kvraft.machine.users.queues import due_index, push_feed
 
 _KIND_AT = 3
@@ -29,6 +30,7 @@ def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes |
         space.put(row_key, row, previous)
         for index_key, value in _index_rows(row_key, row):
             space.put(index_key, value, None)
+        old_tokens.note_arrival(space, row_key, row)
     elif previous is not None:
         space.delete(row_key, previous)
     if row_key.startswith(shards.OWNERS) and (index := keys.SESSION_INDEXES.get(row_key[_KIND_AT])):
@@ -65,6 +67,9 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
         ]
     if rest.startswith(departures.TAG):
         return [(timers.key(departures.deadline(row), departures.TAG, row_key), keys.NO_ROW)]
+    if rest.startswith(conversation_rows.TAG) and rest[1:]:
+        due_ms = conversation_rows.decode(row).due_ms
+        return [(timers.key(due_ms, conversation_rows.TIMER, row_key), keys.NO_ROW)] if due_ms else []
     if rest.startswith(push_feed.TAG):
         push = row_pb2.PushRow.FromString(row)
         if push.ready_ms:

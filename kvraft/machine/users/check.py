@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 
 from kvraft.machine import shards
-from kvraft.machine.users.accounts import account_check
+from kvraft.machine.users.accounts import account_check, conversation_check
 from kvraft.machine.users.auth import audit
 from kvraft.machine.users.changes import change_check
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import conversation_rows, keys, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, UNREADABLE, UNREADABLE_ROW, Report, read_row
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.groups.group_check import GroupCheck
@@ -31,6 +31,7 @@ _Decode = Callable[[bytes], object]
 _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
     history_rows.TIMER: history_check.deadline,
     **change_check.DEADLINES,
+    conversation_rows.TIMER: conversation_check.deadline,
     push_feed.TIMER: push_check.deadline,
     **media_rows.DEADLINES,
     departures.TAG: departures.deadline,

@@ -18,6 +18,7 @@ from kvraft.machine.users import erasure
 from kvraft.machine.users.accounts import (
     blocks,
     contacts,
+    conversation_settings,
     devices,
     prekeys,
     quota_updates,

@@ -15,10 +15,18 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import work
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.accounts import conversation_settings, sessions
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement, previews
+from kvraft.machine.users.core import (
+    conversation_rows,
+    effects,
+    group_rows,
+    incarnations,
+    keys,
+    placement,
+    previews,
+)
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
@@ -72,6 +80,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     incarnations.end(space, user_id)
     yield from retention.cancel_timers(space, user_id)
     yield from media.erase(space, user_id)
+    yield from conversation_settings.erase(space, user_id)
     # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.
     queues_start, queues_end = keys.of_user_range(user_id, b"q")
     for left in ((start, queues_start), (queues_end, end)):
@@ -93,7 +102,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
 
 def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
     """Returns how much work the erasure is at most; a group may have to be looked through for an owner."""
-    for tag in (history_rows.THREAD, departures.TAG):
+    for tag in (history_rows.THREAD, departures.TAG, conversation_rows.TAG):
         if next(state.scan(*keys.of_user_range(user_id, tag)), None) is not None:
             return work.ENDLESS  # the number of these rows is not recorded
     rows = 3 * (user.contacts + user.deleted_contacts + user.blocked)

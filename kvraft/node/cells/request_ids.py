@@ -39,6 +39,8 @@ def shard_key(request: Command, position: int) -> bytes:
 
 def is_empty_acknowledgement(command: Command) -> bool:
     """Returns whether a command can never change anything, so that its result need not be stored."""
+    if command.user_data.HasField("acknowledge_push_entries"):
+        return not command.user_data.acknowledge_push_entries.results
     if not command.user_data.HasField("acknowledge_messages"):
         return False
     request = command.user_data.acknowledge_messages

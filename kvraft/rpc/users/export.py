@@ -21,7 +21,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversations
 from kvraft.machine.users.history.history_rows import Place
@@ -97,7 +97,15 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
         yield from _prekeys(state, user_id, device.device_id)
         yield from _queue(state, user_id, device.device_id)
     for device_id, push in push_feed.of_user(state, user_id):
-        yield "push_token", {"device_id": device_id, **_fields(push.token)}
+        if push.HasField("token"):
+            yield "push_token", {"device_id": device_id, **_fields(push.token)}
+        if push.HasField("voip_token"):
+            yield "voip_token", {"device_id": device_id, **_fields(push.voip_token)}
+    for name, row in conversation_rows.scan(state, user_id):
+        if row.settings.ByteSize():
+            peer_id, group_id = conversation_rows.ids_of(name)
+            ids = {"group_id": group_id} if group_id else {"peer_id": peer_id}
+            yield "conversation_settings", ids | _fields(row.settings)
     if user.HasField("settings"):
         yield "settings", _fields(user.settings)
     yield from _history(state, user_id)

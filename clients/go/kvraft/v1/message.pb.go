@@ -5500,7 +5500,7 @@ func (x *PushResult) GetTokenKind() PushTokenKind {
 // Request for AcknowledgePushEntries.
 type AcknowledgePushEntriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 256 results.
+	// Up to 256 results.
 	Results []*PushResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.accounts import contacts, sessions
+from kvraft.machine.users.accounts.conversation_check import ConversationCheck
 from kvraft.machine.users.core import keys, placement, timers
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
@@ -38,6 +39,7 @@ class UserCheck:
         self._prekey_counts: dict[str, int] = {}
         self._queue: QueueCheck | None = None
         self._history = HistoryCheck(report, keys.user_key(user_id), self.subject)
+        self._conversations = ConversationCheck(report, user_id, self.subject)
 
     def row(self, rest: bytes, row: bytes) -> None:
         """Checks a row whose key continues with `rest` after the prefix."""
@@ -64,6 +66,8 @@ class UserCheck:
                 self._queue_row(name, row)
             case b"a" | b"h" | b"t" | b"u":
                 self._history.row(rest, row)
+            case b"o":
+                self._conversations.row(name, row)
             case b"n":
                 push_check.check_token(self._report, self._user_id, name.decode(), row)
             case _:
@@ -73,6 +77,7 @@ class UserCheck:
         if self._queue is not None:
             self._queue.finish()
         self._history.finish()
+        self._conversations.finish()
         if (user := self._user) is None:
             return
         counted = {

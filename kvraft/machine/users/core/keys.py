@@ -48,6 +48,7 @@
     10 <lease> <S>                              the slots in which a gateway lease has sessions
     11 01 <lease>                               a gateway lease, with its expiry
     11 02 <expiry> <lease>                      gateway leases by expiry
+    14                                          the progress of `push.old_tokens`
 
     02 04 <lease> <user> 00 <device>            session changes by lease; only in the watch history
 

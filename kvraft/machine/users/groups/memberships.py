@@ -10,7 +10,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features, work
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.accounts import blocks, conversation_settings, fanout
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, group_rows, incarnations, keys, timers
 from kvraft.machine.users.core.effects import Effect
@@ -130,6 +130,7 @@ def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
             put_user(space, user_id, user, previous)
             space.delete(row_key, listed)
             versions.note_departure(space, user_id, effect.body, int.from_bytes(listed), effect.revision)
+            conversation_settings.leave(space, user_id, effect.body)
             departures.add_to_user(space, user_id, effect.body, int.from_bytes(listed))
 
 
