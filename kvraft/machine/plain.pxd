@@ -15,12 +15,12 @@ cdef class Outgoing:
     cdef public str message_id, sender_id, sender_device_id, user_id, group_id
     cdef public object content_type
     cdef public bytes payload
-    cdef public object media, attachment
+    cdef public object media
     cdef public str conversation_id
     cdef public bint request_receipt
     cdef public object view
     cdef public bint keep_history, copy_to_sender
-    cdef public object disappear_ms
+    cdef public object disappear_ms, attachment
 
 @cython.final
 cdef class Acknowledgement:
