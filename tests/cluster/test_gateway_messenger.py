@@ -12,13 +12,21 @@ from typing import Any
 
 import grpc
 import pytest
-from google.protobuf.json_format import MessageToDict
+from google.protobuf.json_format import MessageToDict, ParseDict
 from google.protobuf.message import Message
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from kvraft.testing import LocalCluster
-from kvraft.v1 import history_pb2, message_pb2, message_pb2_grpc, push_pb2, session_pb2, settings_pb2
+from kvraft.v1 import (
+    group_pb2,
+    history_pb2,
+    message_pb2,
+    message_pb2_grpc,
+    push_pb2,
+    session_pb2,
+    settings_pb2,
+)
 from tests.cluster.fronts import Front, bearer, secured_front
 from tests.cluster.harness import PATIENCE_S
 from tests.cluster.routes import OK, REQUEST_ROUTES, Connection
@@ -94,6 +102,24 @@ def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway:
     assert bob.tries(deletion).reason == "FORBIDDEN"
     assert ann.does(deletion).deleted
     assert bob.tries(push_pb2.LeasePushEntriesRequest(max_entries=1)).reason == "FORBIDDEN"
+
+
+@pytest.mark.parametrize("route", ["REST", "device", "Pipeline"])
+def test_only_an_admin_deletes_another_members_message(
+    cluster: LocalCluster, gateway: Front, route: str
+) -> None:
+    admin, author, member = (User(cluster, gateway, route, name) for name in ("admin", "author", "member"))
+    group = {"group_id": f"moderated-{route}"}
+    admin.does(group_pb2.CreateGroupRequest(group=group, member_ids=[author.id, member.id]))
+    author.does(message_pb2.SendMessageRequest(message=group | {"message_id": "1", "content_type": 1}))
+    admin.does(group_pb2.RemoveGroupMembersRequest(user_ids=[author.id], **group))
+    deletion = message_pb2.DeleteMessageRequest(message_id="1", sender_id=author.id, **group)
+    assert member.tries(deletion).reason == "NOT_ADMIN"
+    assert admin.does(deletion).deleted
+    path = f"/v1/users/{member.id}/devices/phone/messages"
+    (delivery,) = gateway.ask("GET", path, None, bearer(cluster.user_token(member.id))).json["deliveries"]
+    event = ParseDict(delivery["message"], message_pb2.Message())
+    assert (event.sender_id, event.event.deleted.moderator_id) == (author.id, admin.id)
 
 
 @pytest.mark.parametrize("caller", ["user", "service"])
