@@ -157,7 +157,10 @@ class EndUser:
         if isinstance(request, message_pb2.SendMessageRequest):
             if request.message.sender_device_id not in ("", self.device_id):
                 raise _forbidden("message.sender_device_id", "must be the token's device")
-            request.message.sender_device_id = self.device_id
+            # A request with a payload for the token's own device treats it as one of the others.
+            own = self.user_id, self.device_id
+            if not any((each.user_id, each.device_id) == own for each in request.device_payloads):
+                request.message.sender_device_id = self.device_id
         elif getattr(request, "device_id", self.device_id) != self.device_id:
             # In a revocation an empty ID means all devices, which must not be narrowed silently.
             if request.device_id or isinstance(request, session_pb2.RevokeSessionsRequest):

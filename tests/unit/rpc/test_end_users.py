@@ -292,6 +292,9 @@ def test_an_omitted_device_never_means_another_device(node: FakeNode) -> None:
 def test_a_token_for_one_device_sends_from_that_device(node: FakeNode) -> None:
     assert may(node, request := message_pb2.SendMessageRequest(), device="phone")
     assert request.message.sender_device_id == "phone"
+    request = message_pb2.SendMessageRequest(device_payloads=[{"user_id": "ann", "device_id": "phone"}])
+    assert may(node, request, device="phone")
+    assert not request.message.sender_device_id
 
 
 def test_another_members_message_is_deleted_only_in_the_subjects_name(node: FakeNode) -> None:
