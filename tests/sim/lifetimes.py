@@ -1,0 +1,398 @@
+"""Random conversations on one cell or three, checked for content that has outlived its message.
+
+Each version of a message has its own text. Whenever the cluster has settled, everything that the APIs return
+is searched for the texts and files of the messages that were deleted, expired or disappeared, and for the
+edits that a user must not see because they had left the group or blocked the sender.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from base64 import b64decode
+from collections import Counter
+from dataclasses import dataclass, field
+from hashlib import sha256
+from math import inf
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+from google.protobuf.message import Message
+
+from kvraft.api.limits import DAY_MS
+from kvraft.machine import features
+from kvraft.machine.users.core.rows import find_user
+from kvraft.machine.users.queues import dead_letters, queues
+from kvraft.node.cells import leading
+from kvraft.rpc import cell_service
+from kvraft.rpc.calls import CALL
+from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.users import media_service
+from kvraft.rpc.users.change_service import ChangeServicer
+from kvraft.rpc.users.export import export_across_cells
+from kvraft.rpc.users.message_service import MessageServicer
+from kvraft.v1 import (
+    admin_pb2,
+    change_pb2,
+    contact_pb2,
+    group_pb2,
+    history_pb2,
+    media_pb2,
+    message_pb2,
+    session_pb2,
+)
+from tests.sim.cells import at_rest
+from tests.sim.cells.cluster import Node, World
+from tests.sim.cells.virtual_loop import VirtualLoop
+from tests.sim.differential import steps
+from tests.sim.differential.cluster import Client, Serving
+from tests.sim.differential.faults import SKEW_MS_MAX, Faults
+from tests.sim.differential.script import named
+from tests.sim.history import Violation
+
+USERS = [named("user", shard) for shard in (0, 4, 8, 5, 9)]
+OWNER, MORTAL = USERS[0], USERS[-1]
+"""The first never leaves the group, and only the second is erased."""
+PRIVATE = USERS[1:3]
+"""The messages between these two disappear."""
+GROUP, DEVICES = named("group", 6), ("phone", "web")
+LIFETIME_S = 4
+SETTLING_S = 3
+"""Longer than the clock skew and the interval at which deadlines are checked."""
+_TEXT = re.compile(rb"<(m\d+)\.\d+>")
+
+
+@dataclass
+class Sent:
+    """An accepted message."""
+
+    name: dict[str, str]
+    """The fields that identify it in a request."""
+    has_file: bool
+    end_s: float
+    """When it is gone at the latest."""
+    is_inherited: bool = False
+    """Whether its sender's ID has a new owner."""
+
+
+@dataclass
+class Hidden:
+    """The texts of edits that a user must not see."""
+
+    texts: set[bytes] = field(default_factory=set)
+    in_flight: set[bytes] = field(default_factory=set)
+    """Those that may still arrive after the user lifts a block."""
+
+
+class _Client(Client):
+    """Adds the reads that the differential test does not need."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        for node, handlers in self._handlers.items():
+            handlers.update(self._more(node, handlers["write"]))
+
+    @staticmethod
+    def _more(node: Node, write) -> dict:
+        serving = Serving(node)
+        headers = ResponseHeaders(serving, cluster_id=1)
+        messages = MessageServicer(serving, headers, write, SimpleNamespace(proxy=None))
+
+        async def export(request: admin_pb2.ExportUserRequest, _: None) -> bytes:
+            await node.fresh()
+            view, user_id = node.state.view(), request.user_id
+            lines = export_across_cells(
+                view, user_id, find_user(view, user_id)[0], messages._read, node.time_ms()
+            )
+            return b"".join([each async for each in lines])
+
+        return {
+            "ListDeadLettersRequest": messages.ListDeadLetters,
+            "ExportUserRequest": export,
+            "feed": ChangeServicer(serving, headers),
+        }
+
+    async def feed(self, method: str, request: Message) -> Message | str:
+        return await self._retry(
+            lambda: getattr(self._handlers[self._world.any_node()]["feed"], method)(request, None)
+        )
+
+
+class Story:
+    """One run."""
+
+    def __init__(self, world: World, faults: Faults, seed: int) -> None:
+        self._world, self._faults, self._client = world, faults, _Client(world)
+        self._chance, self._now_s = Random(seed), world.loop.time
+        self._sent: dict[str, Sent] = {}
+        self._members, self._blocks = set(USERS), set[tuple[str, str]]()
+        self._hidden = {each: Hidden() for each in USERS}
+        self._is_disappearing = False
+        self._number = 0
+        self.happened = Counter[str]()
+
+    async def run(self, count: int) -> None:
+        """Raises Violation."""
+        await self._set_up()
+        weights = {
+            self._send: 10,
+            self._edit: 9,
+            self._delete: 4,
+            self._receive: 5,
+            self._toggle_member: 3,
+            self._toggle_block: 3,
+            self._toggle_disappearing: 1,
+            self._reuse_id: 0.5,
+            self._disturb: 3,
+        }
+        for self._number in range(1, count + 1):
+            self._world.fault_rate = self._faults.rate
+            await self._chance.choices(list(weights), list(weights.values()))[0]()
+            if self._number % 40 == 0:
+                await self._check()
+        await asyncio.sleep(2 * LIFETIME_S)
+        await self._check()
+
+    async def _write(self, request: Message, *allowed: str) -> Message | None:
+        response = await self._client.write(request)
+        if isinstance(response, str) and response not in allowed:
+            raise Violation(f"{request} failed with {response}")
+        self.happened[response if isinstance(response, str) else request.DESCRIPTOR.name] += 1
+        return None if isinstance(response, str) else response
+
+    async def _register(self, user_id: str) -> None:
+        for device_id in DEVICES:
+            await self._write(session_pb2.RegisterDeviceRequest(user_id=user_id, device_id=device_id))
+
+    async def _set_up(self) -> None:
+        await self._faults.set_up()
+        for user_id in USERS:
+            await self._register(user_id)
+        await self._write(
+            group_pb2.CreateGroupRequest(group={"group_id": GROUP}, owner_id=OWNER, member_ids=USERS[1:])
+        )
+        await self._write(
+            message_pb2.UpdateConversationSettingsRequest(
+                user_id=PRIVATE[0], peer_id=PRIVATE[1], settings={"disappear_after": {"seconds": LIFETIME_S}}
+            )
+        )
+        subscription = {"name": "archive", "include_payloads": True}
+        await self._client.feed(
+            "UpdateSubscription", change_pb2.UpdateSubscriptionRequest(subscription=subscription)
+        )
+        await self._faults.drain()
+
+    # --- steps ------------------------------------------------------------------------------------
+
+    async def _send(self) -> None:
+        chance, message_id = self._chance, f"m{self._number}"
+        sender_id, user_id = chance.sample(USERS, 2)
+        is_group = sender_id in self._members and chance.random() < 0.6
+        name = {"message_id": message_id, "sender_id": sender_id}
+        name |= {"group_id": GROUP} if is_group else {"user_id": user_id}
+        is_scheduled, has_ttl, has_file = (chance.random() < each for each in (0.2, 0.3, 0.3))
+        request = message_pb2.SendMessageRequest(
+            message=name | {"content_type": 1, "payload": b"<%s.0>" % message_id.encode()},
+            keep_history=not is_scheduled and chance.random() < 0.6,
+            copy_to_sender=not is_group and chance.random() < 0.5,
+        )
+        if has_file:
+            request.message.media.uri = await self._upload(sender_id, message_id)
+        if is_scheduled:
+            request.deliver_time.FromMilliseconds(self._world.any_node().time_ms() + LIFETIME_S * 1_000)
+        if has_ttl:
+            request.ttl.seconds = LIFETIME_S
+        if await self._write(request, "QUEUE_FULL"):
+            disappears = self._is_disappearing if is_group else {sender_id, user_id} == set(PRIVATE)
+            ends = disappears or (has_ttl and not request.keep_history)
+            end_s = self._now_s() + LIFETIME_S * (1 + is_scheduled) if ends else inf
+            self._sent[message_id] = Sent(name, has_file, end_s)
+
+    async def _upload(self, user_id: str, media_id: str) -> str:
+        digest = sha256(media_id.encode()).digest()
+        file = {"user_id": user_id, "media_id": media_id, "object_name": digest[:16], "timeout_ms": DAY_MS}
+        await self._client.propose(reserve_media=file | {"size_bytes": 2, "sha256": digest})
+        await self._client.propose(update_upload=file | {"step": media_pb2.UpdateUploadCommand.STEP_COMMIT})
+        return f"kvraft://media/{user_id}/{media_id}"
+
+    def _recent(self) -> Sent | None:
+        position = self._chance.randrange(8)
+        return list(self._sent.values())[-1 - position % len(self._sent)] if self._sent else None
+
+    async def _edit(self) -> None:
+        if (sent := self._recent()) is None or sent.is_inherited:
+            return
+        text = f"<{sent.name['message_id']}.{self._number}>".encode()
+        request = message_pb2.EditMessageRequest(payload=text, **sent.name)
+        if await self._write(request, "NOT_MEMBER", *(["MESSAGE_NOT_FOUND"] if sent.end_s < inf else [])):
+            for user_id, hidden in self._hidden.items():
+                if request.group_id and user_id not in self._members:
+                    hidden.texts.add(text)
+                elif (user_id, request.sender_id) in self._blocks:
+                    hidden.in_flight.add(text)
+
+    async def _delete(self) -> None:
+        """The application, the group's owner or the sender deletes."""
+        actor = self._chance.randrange(3)
+        if (sent := self._recent()) is None:
+            return
+        sender_id, is_group = sent.name["sender_id"], "group_id" in sent.name
+        may_delete = not sent.is_inherited and (not is_group or sender_id in self._members)
+        actor_id = ("", OWNER if is_group else "", sender_id if may_delete else "")[actor]
+        await self._write(message_pb2.DeleteMessageRequest(actor_id=actor_id, **sent.name))
+        sent.end_s = min(sent.end_s, self._now_s())
+
+    async def _receive(self) -> None:
+        """A device acknowledges or rejects its first messages, or redrives its dead letters."""
+        chance = self._chance
+        device = {"user_id": chance.choice(USERS), "device_id": chance.choice(DEVICES)}
+        action, count = chance.choice(("seqs", "nacks", "nacks", "redrive")), chance.randrange(1, 6)
+        if action == "redrive":
+            await self._write(message_pb2.RedriveDeadLettersRequest(**device))
+            return
+        pulled = await self._client.read(message_pb2.PullMessagesRequest(max_messages=count, **device))
+        seqs = [each.seq if action == "seqs" else {"seq": each.seq} for each in pulled.deliveries]
+        if seqs:
+            response = await self._write(message_pb2.AcknowledgeMessagesRequest(**device, **{action: seqs}))
+            self.happened["dead letter"] += response.dead
+
+    async def _toggle_member(self) -> None:
+        user_id = self._chance.choice(USERS[1:])
+        is_member = user_id in self._members
+        request = group_pb2.RemoveGroupMembersRequest if is_member else group_pb2.AddGroupMembersRequest
+        await self._write(request(group_id=GROUP, user_ids=[user_id]))
+        self._members ^= {user_id}
+
+    async def _toggle_block(self) -> None:
+        pair = tuple(self._chance.sample(USERS, 2))
+        if self._chance.random() < 0.4 and self._blocks:
+            pair = min(self._blocks)
+        ids = {"user_id": pair[0], "blocked_id": pair[1]}
+        if pair in self._blocks:
+            self._hidden[pair[0]].in_flight.clear()
+            await self._write(contact_pb2.UnblockUserRequest(**ids))
+        else:
+            scope = contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
+            await self._write(contact_pb2.BlockUserRequest(scope=scope, **ids))
+        self._blocks ^= {pair}
+
+    async def _toggle_disappearing(self) -> None:
+        self._is_disappearing ^= True
+        option = {"disappear_after": {"seconds": LIFETIME_S}} if self._is_disappearing else {}
+        mask = {"paths": ["disappear_after"]}
+        await self._write(group_pb2.UpdateGroupRequest(group={"group_id": GROUP} | option, update_mask=mask))
+
+    async def _reuse_id(self) -> None:
+        """The owners of an ID are told apart by time, which is exact only beyond the clock skew."""
+        await asyncio.sleep(2 * SKEW_MS_MAX / 1_000)
+        await self._write(admin_pb2.EraseUserRequest(user_id=MORTAL))
+        await self._faults.drain()
+        await asyncio.sleep(SETTLING_S)
+        await self._register(MORTAL)
+        self._members.discard(MORTAL)
+        self._blocks = {each for each in self._blocks if each[0] != MORTAL}
+        self._hidden[MORTAL] = Hidden()
+        for sent in self._sent.values():
+            sent.is_inherited |= sent.name["sender_id"] == MORTAL
+
+    async def _disturb(self) -> None:
+        chance, owners = self._chance, [*USERS, GROUP, GROUP]
+        stall = steps.Stall(tuple((chance.choice(owners), chance.choice(USERS)) for _ in range(4)))
+        move = steps.Move(chance.choice(owners), chance.choice((1, 2)))
+        await self._faults.apply(chance.choice((stall, move, move, steps.ChangeLeader(chance.randrange(3)))))
+        await asyncio.sleep(chance.random())
+
+    # --- checks -----------------------------------------------------------------------------------
+
+    async def _check(self) -> None:
+        await self._faults.apply(steps.Stall())
+        await self._faults.drain()
+        gone = {name for name, sent in self._sent.items() if sent.end_s <= self._now_s()}
+        await asyncio.sleep(SETTLING_S)
+        await self._faults.drain()
+        for user_id, hidden in self._hidden.items():
+            hidden.texts |= hidden.in_flight
+            for source, content in await self._responses(user_id):
+                self._search(f"{source} of {user_id}", content, gone, hidden.texts)
+        lease = change_pb2.LeaseChangesRequest(
+            subscription="archive", max_events=1_000, lease_duration={"seconds": 1}
+        )
+        while (leased := await self._client.feed("LeaseChanges", lease)).batches:
+            self._search("the change feed", leased.SerializeToString(), gone, set())
+        for name, sent in self._sent.items():
+            if sent.has_file and name in gone:
+                await self._check_file(sent)
+            if sent.is_inherited:
+                request = message_pb2.EditMessageRequest(**sent.name)
+                if await self._write(request, "NOT_MEMBER", "MESSAGE_NOT_FOUND"):
+                    raise Violation(f"the new owner of {MORTAL} edited {name}")
+        for cell in self._world.cells:
+            at_rest.check_state(cell)
+            for _, row in cell.state.scan(b"\0", None):  # including stored responses, outboxes and previews
+                self._search(f"a row of cell {cell.cell_id}", row, gone, set())
+
+    async def _responses(self, user_id: str) -> list[tuple[str, bytes]]:
+        """Returns the name and content of each response that can have a message for a user."""
+        requests = [history_pb2.ListConversationsRequest(user_id=user_id)]
+        for device_id in DEVICES:
+            device = {"user_id": user_id, "device_id": device_id}
+            requests.append(message_pb2.PullMessagesRequest(max_messages=256, **device))
+            requests.append(message_pb2.ListDeadLettersRequest(page_size=1_000, **device))
+        for name in ({"group_id": GROUP}, *({"peer_id": each} for each in USERS if each != user_id)):
+            requests.append(history_pb2.ListHistoryRequest(user_id=user_id, page_size=1_000, **name))
+            requests.append(history_pb2.GetConversationRequest(user_id=user_id, **name))
+        found = []
+        for request in requests:
+            if (response := await self._client.read(request)) != "CONVERSATION_NOT_FOUND":
+                found.append((request.DESCRIPTOR.name, response.SerializeToString()))
+        export = await self._client.read(admin_pb2.ExportUserRequest(user_id=user_id))
+        messages = (json.loads(line).get("message", {}) for line in export.splitlines())
+        return [*found, ("the export", b"".join(b64decode(each.get("payload", "")) for each in messages))]
+
+    def _search(self, source: str, content: bytes, gone: set[str], hidden: set[bytes]) -> None:
+        for found in _TEXT.finditer(content):
+            self.happened[f"text in {source.partition(' of ')[0]}"] += 1
+            if (name := found[1].decode()) in gone:
+                raise Violation(f"{source} has {found[0]} after the end of {self._sent[name]}")
+            if found[0] in hidden:
+                raise Violation(f"{source} has {found[0]}, an edit made after a departure or block")
+
+    async def _check_file(self, sent: Sent) -> None:
+        file = {"user_id": sent.name["sender_id"], "media_id": sent.name["message_id"]}
+        for viewer_id in ("", *USERS):
+            response = await self._client.read(media_pb2.GetMediaRequest(viewer_id=viewer_id, **file))
+            if response != "MEDIA_NOT_FOUND":
+                raise Violation(f"{viewer_id or 'the application'} reads the file of {sent}")
+        sent.has_file = False
+        self.happened["file gone"] += 1
+
+
+def run(seed: int, cells: int, count: int = 120) -> Counter[str]:
+    """Returns what happened. Raises Violation."""
+
+    async def play(patch: pytest.MonkeyPatch) -> Counter[str]:
+        world = World(seed, None, cells=cells, level=features.LATEST)
+        world.erasure_delay_ms = DAY_MS
+        world.loop.set_exception_handler(
+            lambda _, context: world.fail(context.get("exception") or AssertionError(context["message"]))
+        )
+        for node in (node for cell in world.cells for node in cell.nodes):
+            node.restart()  # with that delay
+        patch.setattr(queues, "MESSAGES_MAX", 8)
+        patch.setattr(dead_letters, "ATTEMPTS_MAX", 1)
+        patch.setattr(media_service, "_SHARE_DELAYS_S", (0,))
+        patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=world.chance.randbytes))
+        patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **_: world.note(event)))
+        CALL.set(SimpleNamespace(is_end_user=False, level=lambda: features.LATEST, state=None))
+        story = Story(world, Faults(world, patch), seed)
+        task = asyncio.create_task(asyncio.wait_for(story.run(count), 10 * count))
+        await asyncio.wait((task, world.failure), return_when=asyncio.FIRST_COMPLETED)
+        if world.failure.done():
+            raise world.failure.result()
+        task.result()
+        return story.happened + world.events
+
+    with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        return runner.run(play(patch))
