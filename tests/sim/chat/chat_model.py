@@ -49,6 +49,8 @@ class Model:
         self._seen = Counter()
         """By (user, log): the revision up to which nothing is unread."""
         self._tokens = {}
+        self._unclaimed, self._renewed = set(), set()
+        """The devices whose token was set below feature level 3, and during their lease."""
         self._notified = Counter()
         self._hidden = {}
         """By device: until when its entry is out of the feed, its lease, and the last leased message."""
@@ -207,8 +209,17 @@ class Model:
         self._hidden.pop(device, None)
 
     def _set_push_token(self, request, _):
-        self._tokens[request.user_id, request.device_id] = request.token.token
-        self._start_over(request)
+        device, token = (request.user_id, request.device_id), request.token.token
+        if self._tokens.get(device) != token:
+            self._start_over(request)
+        elif device in self._hidden:
+            self._renewed.add(device)
+        self._tokens[device] = token
+        if push_feed.is_unclaimed(push_feed.find(self._state, *device)):  # below feature level 3
+            self._unclaimed.add(device)
+        else:
+            self._unclaimed.discard(device)
+            self._tokens = {key: held for key, held in self._tokens.items() if held != token or key == device}
 
     def _delete_push_token(self, request, _):
         self._tokens.pop((request.user_id, request.device_id), None)
@@ -223,6 +234,7 @@ class Model:
             device = entry.user_id, entry.device_id
             if device in self._hidden or entry.token.token != self._tokens.get(device):
                 raise Violation(f"{device} was leased twice, or with the wrong token: {entry}")
+            self._renewed.discard(device)
             until_ms = self._clock_ms + request.lease_duration.ToMilliseconds()
             self._hidden[device] = until_ms, entry.lease_revision, self._newest_seq(device)
 
@@ -235,7 +247,8 @@ class Model:
         if result.outcome == push_pb2.PUSH_OUTCOME_SENT:
             self._notified[device] = leased_seq
         elif result.outcome == push_pb2.PUSH_OUTCOME_TOKEN_INVALID:
-            del self._tokens[device]
+            if device not in self._renewed:
+                del self._tokens[device]
         elif delay_ms := result.retry_delay.ToMilliseconds():
             self._hidden[device] = self._clock_ms + delay_ms, 0, 0
 
@@ -261,6 +274,11 @@ class Model:
     def _check_push(self):
         ready = Counter((user_id, device_id) for _, user_id, device_id in push_feed.ready(self._state))
         for device in DEVICES:
+            row = push_feed.find(self._state, *device)
+            if row is None and device in self._unclaimed and self._tokens.get(device) == "shared":
+                del self._tokens[device]  # which of them keeps it is unspecified
+            if (row and row.token.token) != self._tokens.get(device):
+                raise Violation(f"{device} should have the token {self._tokens.get(device)}, and has {row}")
             newest_seq = self._newest_seq(device)
             is_waiting = device in self._tokens and newest_seq and not sessions.find(self._state, *device)
             if not is_waiting:

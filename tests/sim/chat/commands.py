@@ -32,7 +32,9 @@ class Commands:
         for user_id, device_id in DEVICES:
             device = {"user_id": user_id, "device_id": device_id}
             steps.append({"user_data": {"register_device": device}})
-            steps.append({"user_data": {"set_push_token": device | {"token": {"token": "first"}}}})
+            steps.append(
+                {"user_data": {"set_push_token": device | {"token": {"token": user_id + device_id}}}}
+            )
         steps.append({"user_data": self._create_group()})
         return command_pb2.Command(list={"commands": steps})
 
@@ -118,7 +120,7 @@ class Commands:
             {"open_session": device | {"lease_id": LEASE_ID}},
             {"close_session": device | {"epoch": self._epochs.get((user_id, device_id), 1)}},
             {"purge_queue": device},
-            {"set_push_token": device | {"token": {"token": chance.choice("ab")}}},
+            {"set_push_token": device | {"token": {"token": chance.choice(("shared", user_id + device_id))}}},
             {"delete_push_token": device},
             {"register_device": device},
             {"revoke_sessions": device},

@@ -9,7 +9,7 @@ from kvraft.machine.users.core import timers
 from kvraft.machine.users.history import history, history_rows, retention, revisions
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.messages import sends
-from kvraft.machine.users.push import push_leases, push_tokens
+from kvraft.machine.users.push import push_leases, push_tokens, token_claims
 from kvraft.machine.users.queues import push_feed
 
 
@@ -58,6 +58,7 @@ def _counts_every_entry(_, conversation):
 
 CHAT_MUTANTS = (
     ("no push entry when a session ends", _replaced(push_tokens, "session_changed", _only_when_opened)),
+    ("a push token stays with its previous device", _omitted(token_claims, "release")),
     ("no push entry for an offline device", _omitted(push_feed, "add_entry")),
     ("a push covers messages sent during its lease", _replaced(push_leases, "_sent", _covers_later_messages)),
     (
