@@ -49,7 +49,7 @@ UNREAD_COUNTS = 3
 BATCHED_PROPOSALS = 3
 """The nodes of all cells serve `ProposeAll`, and a send with foreign rows need not be in a list."""
 REMOVAL_REVOKES = 3
-"""Removing a device revokes the tokens that name it."""
+"""Removing a device or erasing a user revokes the tokens that name it."""
 MESSAGE_LIFETIME = 3
 """Deletion, expiry and retention reach every copy of a message, and later edits skip those who left."""
 FAIR_SHARES = 3

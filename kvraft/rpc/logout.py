@@ -13,12 +13,12 @@ from collections.abc import Iterable
 from kvraft.machine.results import Answer, UserDataResult
 from kvraft.machine.users.auth import revocations
 from kvraft.node.serving import Serving
-from kvraft.v1 import session_pb2
+from kvraft.v1 import admin_pb2, session_pb2
 
 MARGIN_MS = 50
 """For an issuer whose clock is slightly behind the cluster's."""
-COMMANDS = ("revoke_sessions", "remove_device")
-REQUESTS = (session_pb2.RevokeSessionsRequest, session_pb2.RemoveDeviceRequest)
+COMMANDS = ("revoke_sessions", "remove_device", "erase_user")
+REQUESTS = (session_pb2.RevokeSessionsRequest, session_pb2.RemoveDeviceRequest, admin_pb2.EraseUserRequest)
 """Those that revoke tokens."""
 
 
@@ -37,4 +37,4 @@ async def wait_for_reissue(node: Serving, answers: Iterable[Answer]) -> None:
 def _revoke_ms(node: Serving, result: UserDataResult) -> int:
     if isinstance(result.response, session_pb2.RevokeSessionsResponse):
         return result.response.revoke_time.ToMilliseconds()
-    return node.time_ms()  # a removal does not report its time, which is no later than this
+    return node.time_ms()  # the others do not report their time, which is no later than this

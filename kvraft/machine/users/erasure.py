@@ -13,7 +13,7 @@ from __future__ import annotations
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import conversation_settings, sessions
 from kvraft.machine.users.auth import audit, revocations
@@ -88,7 +88,9 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
             space.delete(row_key, row)
             yield 0
     revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in found[0].devices}
-    revocations.record(space, user_id, {"": found[0].revoke_time_ms, **revoked_ms})
+    is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
+    revoked_ms[""] = space.clock_ms if is_logout else found[0].revoke_time_ms
+    revocations.record(space, user_id, revoked_ms)
     if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
         revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
     revocations.record_erasure(space, user_id)

@@ -85,16 +85,6 @@ def open_for(
     return accepting, full
 
 
-def open_queues(
-    space: UserSpace, devices: Sequence[Device], size_bytes: int
-) -> Generator[int, None, tuple[list[OpenQueue], list[OpenQueue]]]:
-    """Like `open_for`, without regard to shares."""
-    opened = [OpenQueue(space, *device) for device in devices]
-    yield len(opened)
-    accepting = [queue for queue in opened if queue.has_room(size_bytes)]
-    return accepting, [queue for queue in opened if not queue.has_room(size_bytes)]
-
-
 def _open(
     space: UserSpace,
     devices: Sequence[Device],

@@ -57,6 +57,14 @@ def test_removing_a_device_revokes_its_tokens_only(level: int) -> None:
     assert (store.cutoff_ms(), store.cutoff_ms("laptop")) == (START_MS if level > 2 else 0, 0)
 
 
+@pytest.mark.parametrize("level", [2, 3])
+def test_the_tokens_of_an_erased_user_do_not_work_for_the_next_owner(level: int) -> None:
+    store = Store(level)
+    assert store.run(erase_user=USER)
+    assert store.run(register_device=PHONE)
+    assert store.cutoff_ms() == (START_MS if level > 2 else 0)
+
+
 def test_level_1_is_unchanged() -> None:
     store = Store(level=1)
     assert not store.run(revoke_sessions={**USER, "device_id": "tablet"})
