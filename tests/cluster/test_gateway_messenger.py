@@ -101,6 +101,10 @@ def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway:
     deletion = message_pb2.DeleteMessageRequest(message_id="1", sender_id=ann.id, user_id=bob.id)
     assert bob.tries(deletion).reason == "FORBIDDEN"
     assert ann.does(deletion).deleted
+    clearing = message_pb2.ClearConversationRequest(**chat)
+    assert ann.tries(clearing).reason == "FORBIDDEN"
+    assert bob.does(clearing).through_revision == entry.revision
+    assert not bob.does(history_pb2.ListHistoryRequest(**chat)).entries
     assert bob.tries(push_pb2.LeasePushEntriesRequest(max_entries=1)).reason == "FORBIDDEN"
 
 

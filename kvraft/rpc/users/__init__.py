@@ -15,6 +15,7 @@ Reads use the node's local state at the requested consistency level.
     receive_service, pulling           message delivery by stream or by pull
     receive_frames                     the responses of a delivery stream
     receive_relay, remote_presence     the parts of a stream that other cells serve
+    feed_polling, push_completion      long polls of both feeds; push entries that need other cells
     ephemeral                          messages that are never stored
     feed_polling                       long polling of the push feed and the change feed
     session_watch                      streams of session events

@@ -4,6 +4,8 @@ devices, sessions, presence   devices and their connections
 gateway_leases                the leases of gateways, which hold sessions
 contacts, blocks              contact and block lists
 prekeys, settings             keys for end-to-end encryption; user settings
+conversation_settings         muting and disappearing messages
+suspensions, quota_updates    commands that limit users
 fanout                        queues a message or event for the devices of users
-account_check                 invariant checks
+account_check                 invariant checks, with `conversation_check`
 """

@@ -5,4 +5,5 @@ deduplication, device_payloads   records of accepted messages; a payload for eac
 scheduled                        the checks of a scheduled message when it is due
 edits, copies                    editing and deleting for everyone; its effect on each user
 acknowledgements, read_markers   delivery and reading, and their receipts
+clearing, disappearing           clearing a conversation for one user; disappear times
 """
