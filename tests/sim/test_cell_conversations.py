@@ -177,7 +177,7 @@ def test_a_group_message_that_skips_a_full_queue_is_counted(monkeypatch: pytest.
             assert (sent.duplicate, sent.queued_devices, sent.pending_members) == (is_duplicate, 0, 2)
         await chat.settle()
         rows = [queues.find(chat.site.node(cell).state, Site.user(cell), "phone") for cell in range(3)]
-        assert [(each.live, each.dropped) for each in rows] == [(1, 1), (1, 1), (1, 0)]
+        assert [(each.live, each.dropped) for each in rows] == [(2, 1), (2, 1), (1, 0)]  # with `synchronize`
 
     monkeypatch.setattr(queues, "MESSAGES_MAX", 1)
     on_three_cells(lambda site: story(Chat(site)))
