@@ -70,9 +70,10 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     "--contender",
     "keys",
     multiple=True,
-    default=[each.key for each in CONTENDERS],
+    default=[each.key for each in CONTENDERS if each.key != "subscribed"],
     type=click.Choice([each.key for each in CONTENDERS]),
-    help="Contender to measure. kvraft has two: its device protocol, and REST with /v1/socket.",
+    help="Contender to measure. kvraft has three: its device protocol, the same with a subscription to the "
+    "change feed, and REST with /v1/socket.",
 )
 @click.option(
     "--rounds", type=_COUNT, help="Number of rounds.  [default: 5 for saturation and cells, else 1]"

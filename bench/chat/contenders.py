@@ -84,6 +84,7 @@ def _jetstream(directory: Path, _users: int, _workers: int) -> Iterator[Servers]
 
 CONTENDERS = (
     Contender(key="device", adapter="kvraft-device", servers=kvraft.servers),
+    Contender(key="subscribed", adapter="kvraft-device", servers=kvraft.subscribed_servers),
     Contender(key="rest", adapter="kvraft-rest", servers=kvraft.servers),
     Contender(
         key="centrifugo", adapter="centrifugo", servers=_centrifugo, programs=("centrifugo", "redis-server")

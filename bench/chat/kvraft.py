@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from threading import Event
 
 from bench import kvraft_cluster
 from bench.chat.servers import Servers
 from bench.kvraft_cluster import DEVICE
 from bench.peers.system import NODES
 from bench.processes import START_S
+from kvraft.api.limits import CHANGE_EVENTS_MAX
 from kvraft.client import SyncClient
 from kvraft.client.cluster import Role, Status
 from kvraft.local.auth import LocalAuth
@@ -20,6 +23,8 @@ from kvraft.local.certs import LocalCertificates
 
 _HTTP_CONNECTIONS_MAX = 4_000
 """The generator's limit for REST calls."""
+_LEASE_INTERVAL_S = 0.25
+"""Between two leases of the change feed."""
 
 
 class Cluster:
@@ -51,6 +56,26 @@ class Cluster:
                 leader_pids=lambda: list(self._leaders()),
             )
 
+    @contextmanager
+    def subscribed(self) -> Iterator[None]:
+        """Subscribes to every change with its payload, and runs a worker that acknowledges them."""
+        endpoints, is_done = endpoints_of(self._nodes.cells[0]), Event()
+        with SyncClient(endpoints, tls=self._auth.admin_tls, timeout_s=START_S) as client:
+            client.changes.subscribe("bench", include_payloads=True)
+
+            def work() -> None:
+                while not is_done.wait(_LEASE_INTERVAL_S):
+                    batches = client.changes.lease("bench", max_events=CHANGE_EVENTS_MAX).batches
+                    client.changes.acknowledge("bench", [each.result() for each in batches])
+
+            with ThreadPoolExecutor(1) as pool:
+                worker = pool.submit(work)
+                try:
+                    yield
+                finally:
+                    is_done.set()
+                worker.result()
+
     def _leaders(self) -> dict[int, Status]:
         """Returns the status of each cell's leader, by PID."""
         members = (member for cell in self._nodes.cells for member in cell.values())
@@ -73,4 +98,11 @@ def cluster(directory: Path, cells: int = 1) -> Iterator[Cluster]:
 def servers(directory: Path, users: int, workers: int) -> Iterator[Servers]:
     """Runs three nodes and a gateway."""
     with cluster(directory) as nodes, nodes.gateway(users, workers) as gateway:
+        yield gateway
+
+
+@contextmanager
+def subscribed_servers(directory: Path, users: int, workers: int) -> Iterator[Servers]:
+    """Like `servers`, with a subscription to the change feed and its worker."""
+    with cluster(directory) as nodes, nodes.subscribed(), nodes.gateway(users, workers) as gateway:
         yield gateway
