@@ -130,11 +130,14 @@ from kvraft.client.messaging.message import Unread
 from kvraft.client.messaging.push import AcknowledgePushResult
 from kvraft.client.messaging.push import DeletePushTokenResult
 from kvraft.client.messaging.push import LeasePushResult
+from kvraft.client.messaging.push import LostPushToken
 from kvraft.client.messaging.push import PushAlert
 from kvraft.client.messaging.push import PushEntry
 from kvraft.client.messaging.push import PushOutcome
 from kvraft.client.messaging.push import PushResult
+from kvraft.client.messaging.push import PushState
 from kvraft.client.messaging.push import PushToken
+from kvraft.client.messaging.push import PushTokenKind
 from kvraft.client.messaging.push import PushTokenList
 from kvraft.client.messaging.push import SetPushTokenResult
 from kvraft.client.messaging.receiver import ReceivedMessage
@@ -396,6 +399,7 @@ __all__ = [
     "Load",
     "Lock",
     "LogHash",
+    "LostPushToken",
     "MarkReadResult",
     "Media",
     "MediaFile",
@@ -437,7 +441,9 @@ __all__ = [
     "PushEntry",
     "PushOutcome",
     "PushResult",
+    "PushState",
     "PushToken",
+    "PushTokenKind",
     "PushTokenList",
     "Put",
     "PutResult",

@@ -97,6 +97,32 @@ def test_group_options(run: Run) -> None:
     assert (group["admins_only"], group["disappear_after_s"]) == (False, None)
 
 
+def test_a_moderator_deletes_a_message(run: Run) -> None:
+    for message_id in ("m1", "m2"):
+        run(f"msg send eve team spam --group --keep-history --id {message_id}")
+    run("group rm team eve")
+    run("msg delete eve team m1 --group --as bob", 9)
+    assert run("msg delete eve team m1 --group --as ann") == "deleted"
+    assert run("msg delete eve team m2 --group") == "deleted"
+    events = [line.partition(": ")[2] for line in run("msg pull bob phone").splitlines()]
+    assert events == ["<deleted m1 by ann>", "<deleted m2>"]
+
+
+def test_muting_and_disappearing_messages(run: Run) -> None:
+    assert run("settings mute bob team --group") == "muted"
+    run("settings mute bob ann --until 2099-01-01T00:00Z")
+    run("settings disappear bob ann 7d")
+    both = "muted until 2099-01-01T00:00:00+00:00; messages disappear after 7d"
+    assert run("settings list bob").splitlines()[1:] == ["team muted", f"ann {both}"]
+    assert "bob: <settings: messages disappear after 7d>" in run("msg pull ann phone")
+    run("msg send ann bob hello --keep-history")
+    assert f"settings {both}" in run("history status bob ann")
+
+    assert run("settings unmute bob ann") == "messages disappear after 7d"
+    assert run("settings disappear ann bob off") == "default settings"
+    assert run("settings list bob").splitlines()[1:] == ["team muted"]
+
+
 def test_clearing_a_conversation(run: Run) -> None:
     first = json.loads(run("msg send ann bob one --keep-history -o json"))["header"]["revision"]
     run("msg send ann bob two --keep-history")
@@ -108,3 +134,20 @@ def test_clearing_a_conversation(run: Run) -> None:
     assert run("history show bob ann") == ""
     assert len(run("history show ann bob").splitlines()) == 2
     assert run("history clear bob eve") == "there was nothing to clear"
+
+
+def test_push_tokens_of_both_kinds(served: Served, run: Run) -> None:
+    run("push set bob phone alert-1 --provider apns")
+    run("push set bob phone voip-1 --provider apns --kind voip")
+    run("msg send ann bob hello --keep-history --id m1")
+    assert "alert-1 voip-1 waiting 0" in run("push list bob")
+    entry = json.loads(run("push lease -o json"))
+    assert (entry["unread_count"], entry["alert"]["message_id"]) == (1, "m1")
+    ack = f"push ack bob phone {entry['lease_revision']} --kind voip"
+    assert "--kind needs --outcome token-invalid" in run(ack, 2)
+    run(f"{ack} --outcome token-invalid")
+    listed = served.run("push", "list", "bob")
+    assert ("alert-1" in listed.stdout, "voip-1" in listed.stdout) == (True, False)
+    assert "the voip token of phone was rejected by the provider at" in listed.stderr
+    assert run("push rm bob phone --kind voip") == "the device has no token"
+    assert run("push rm bob phone --kind alert") == "deleted"

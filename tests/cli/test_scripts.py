@@ -48,7 +48,6 @@ WITHOUT_SCRIPT = {
     **{f"media {each}": MEDIA for each in ("adopt", "delete", "download", "info", "list", "upload")},
     "msg import": "says how long it took",
     "msg receive": "needs a leader that delivers",
-    **{f"settings {each}": "tests/cluster" for each in ("disappear", "list", "mute", "unmute")},
     "session watch": "goes on",
     "diagnose": "writes what is measured",
     "top": "measures",

@@ -221,6 +221,8 @@ def test_kvctl_sends_and_downloads_a_file(cluster: LocalCluster, service: SyncCl
     assert b"1.0 of 1.0 MB" in shown
     assert copy.read_bytes() == data
     assert run("media", "delete", uri).stdout == "deleted\n"
+    named = run("media", "upload", "kim", "-", "--name", "résumé.txt", stdin=b"x").stdout.strip()
+    assert "name      résumé.txt\n" in run("media", "info", named).stdout
     assert run("media", "adopt").stdout == "adopted the media store\n"
 
 

@@ -70,7 +70,7 @@ ANSWERS_NO = {
     "kvctl user erasure 42": "there is no such erasure",
 }
 """Examples whose numbers are those of a reader: exit code 1."""
-REMOVE = {"receive", "cas", "del", "delete", "erase", "purge", "revoke", "rm"}
+REMOVE = {"receive", "cas", "del", "delete", "erase", "purge", "revoke", "rm", "unsubscribe", "clear"}
 """Commands after which others would miss something."""
 SHELL = re.compile(r"[|<>$]")
 ASSIGNMENT = re.compile(r"^\w+=", re.MULTILINE)
@@ -184,6 +184,7 @@ def _prepare(client: SyncClient) -> None:
     with suppress(AlreadyExists):
         client.groups.create("family", "ada", member_ids=["alice", "bob"])
     client.media.upload("alice", Path("avatar.png"), media_id="avatar")
+    client.changes.subscribe("search")
     client.sessions.open("alice", "phone", 1234)
     client.auth.update_principal("chat-service", ["service"])
     client.contacts.update("alice", ContactUpdate(contact_id="bob", display_name="Bob"))

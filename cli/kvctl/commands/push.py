@@ -9,10 +9,11 @@ import click
 from kvctl.connection import connect
 from kvctl.encoding import to_cell
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
+from kvctl.output import Columns, print_note, show, show_each
 from kvctl.parameters import POSITIVE, Seconds
 from kvctl.reading import consistency_option
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.units import time_text
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
 
 if TYPE_CHECKING:
@@ -23,6 +24,12 @@ _TOKENS: Columns[PushToken] = {
     "PENDING": lambda each: each.pending,
     "PROVIDER": lambda each: to_cell(each.provider),
     "TOKEN": lambda each: to_cell(each.token),
+    "VOIP TOKEN": lambda each: to_cell(each.voip_token),
+    "STATE": lambda each: each.state,
+    "ATTEMPTS": lambda each: each.attempts,
+    "LAST ATTEMPT": lambda each: each.last_attempt_time,
+    "OUTCOME": lambda each: each.last_outcome,
+    "ALERTED": lambda each: each.last_alerted,
 }
 _ENTRIES: Columns[PushEntry] = {
     "USER": lambda each: to_cell(each.user_id),
@@ -33,7 +40,11 @@ _ENTRIES: Columns[PushEntry] = {
     "SENDER": lambda each: each.alert and to_cell(each.alert.sender_id),
     "PROVIDER": lambda each: to_cell(each.provider),
     "TOKEN": lambda each: to_cell(each.token),
+    "VOIP TOKEN": lambda each: to_cell(each.voip_token),
+    "UNREAD": lambda each: each.unread_count,
+    "MESSAGE": lambda each: each.alert and to_cell(each.alert.message_id),
 }
+_KIND = click.Choice(["alert", "voip"])
 
 
 @click.group(cls=CommandGroup)
@@ -56,17 +67,23 @@ def push() -> None:
 @click.option(
     "--provider", default="", metavar="NAME", help="Name of the push provider, such as apns or fcm."
 )
+@click.option(
+    "--kind", type=_KIND, default="alert", show_default=True, help="Purpose of the token: alerts or calls."
+)
 @pass_settings
-def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provider: str) -> None:
+def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provider: str, kind: str) -> None:
     """Set or replace a device's push token.
 
-    Exits with code 1 if the device does not exist.
+    A device has one token of each kind. Any other device that has this token loses it. Exits with code 1 if
+    the device does not exist.
 
     \b
     kvctl push set bob phone 740f4707bebcf74f --provider apns
     """
+    from kvraft.client import PushTokenKind
+
     with connect(settings) as client:
-        result = client.push.set_token(user_id, device_id, token, provider=provider)
+        result = client.push.set_token(user_id, device_id, token, provider=provider, kind=PushTokenKind(kind))
     show(settings, result, "token set")
 
 
@@ -78,7 +95,10 @@ def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provid
 def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
     """List the push tokens of a user's devices.
 
-    PENDING marks a device that has an entry in the feed.
+    PENDING marks a device that has an entry in the feed. STATE is online (not notified), idle (nothing new),
+    waiting (for a worker), leased or delayed (until a retry). ALERTED is empty if the last notification was
+    silent, because its messages were read or muted. Tokens that were rejected or taken over are reported on
+    stderr.
 
     \b
     kvctl push list bob
@@ -86,20 +106,26 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
     with connect(settings) as client:
         found = client.push.tokens(user_id, device_id, consistency=consistency)
     show_each(settings, found.tokens, _TOKENS)
+    for lost in found.lost_tokens:
+        cause = "taken over by another device" if lost.taken_over else "rejected by the provider"
+        print_note(f"the {lost.kind} token of {lost.device_id} was {cause} at {time_text(lost.lose_time)}")
 
 
 @push.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="DEVICE")
+@click.option("--kind", type=_KIND, help="Delete only this token (default: both).")
 @pass_settings
-def rm(settings: Settings, *, user_id: str, device_id: str) -> None:
-    """Delete a device's push token and feed entry.
+def rm(settings: Settings, *, user_id: str, device_id: str, kind: str | None) -> None:
+    """Delete a device's push tokens and feed entry.
 
     \b
     kvctl push rm bob phone
     """
+    from kvraft.client import PushTokenKind
+
     with connect(settings) as client:
-        result = client.push.delete_token(user_id, device_id)
+        result = client.push.delete_token(user_id, device_id, kind=PushTokenKind(kind) if kind else None)
     show(settings, result, "deleted" if result.deleted else "the device has no token")
 
 
@@ -161,9 +187,19 @@ def lease(settings: Settings, *, max_entries: int, lease_s: float, wait_s: float
     metavar="SECONDS",
     help="With --outcome retry: seconds until the entry returns (default: 0).",
 )
+@click.option(
+    "--kind", type=_KIND, help="With --outcome token-invalid: the token that was rejected (default: alert)."
+)
 @pass_settings
 def ack(
-    settings: Settings, *, user_id: str, device_id: str, lease_revision: int, outcome: str, delay_s: float
+    settings: Settings,
+    *,
+    user_id: str,
+    device_id: str,
+    lease_revision: int,
+    outcome: str,
+    delay_s: float,
+    kind: str | None,
 ) -> None:
     """Report the outcome of a leased entry.
 
@@ -173,11 +209,14 @@ def ack(
     kvctl push ack bob phone 42
     kvctl push ack bob phone 42 --outcome retry --delay 60
     """
-    from kvraft.client import PushOutcome, PushResult
+    from kvraft.client import PushOutcome, PushResult, PushTokenKind
 
     if delay_s and outcome != PushOutcome.RETRY:
         raise click.UsageError("--delay needs --outcome retry")
-    result = PushResult(user_id, device_id, lease_revision, PushOutcome(outcome), delay_s)
+    if kind and outcome != PushOutcome.TOKEN_INVALID:
+        raise click.UsageError("--kind needs --outcome token-invalid")
+    token_kind = PushTokenKind(kind or "alert")
+    result = PushResult(user_id, device_id, lease_revision, PushOutcome(outcome), delay_s, token_kind)
     with connect(settings) as client:
         done = client.push.acknowledge([result])
     show(settings, done, "acknowledged" if done.acknowledged else "no such lease; it may have expired")

@@ -6,6 +6,7 @@ import asyncio
 import copy
 import pickle
 from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime, timedelta
 
 import grpc.aio
 import pytest
@@ -13,9 +14,13 @@ import pytest
 from kvraft.client import (
     Client,
     ContentType,
+    ConversationCleared,
+    ConversationSettings,
+    Delivery,
     DeviceListStaleError,
     FailedPrecondition,
     GroupRole,
+    GroupUpdated,
     MembershipChange,
     MembershipChanged,
     Message,
@@ -27,10 +32,13 @@ from kvraft.client import (
     PushAlert,
     PushOutcome,
     Retention,
+    SettingsChanged,
+    SynchronizeRequired,
     UnknownEvent,
     UserSettings,
 )
 from kvraft.client.wire.status import error_from_status, error_of_batch, in_doubt
+from kvraft.machine import features
 from kvraft.v1 import message_pb2, message_pb2_grpc, pipeline_pb2
 from tests.fakes.one_node import one_node
 
@@ -38,10 +46,11 @@ PATIENCE_S = 20.0
 STALE = {("bob", "phone"): b"1", ("bob", 'old "watch"'): b"2"}
 
 
-def with_client(scenario: Callable[[Client], Awaitable[None]]) -> None:
+def with_client(scenario: Callable[[Client], Awaitable[None]], level: int = 2) -> None:
     async def run() -> None:
         async with asyncio.timeout(PATIENCE_S), one_node() as served, Client(served.endpoints) as client:
             await client.cluster.finalize_upgrade()
+            served.node.told.feature_level = level
             served.node.lead()
             for user_id, device_id in (("ann", "phone"), ("ann", "laptop"), ("bob", "phone")):
                 await client.sessions.register_device(user_id, device_id)
@@ -123,6 +132,48 @@ def test_a_receiver_gets_typed_events() -> None:
         ]
 
     with_client(scenario)
+
+
+def test_conversation_controls_and_their_events() -> None:
+    async def scenario(client: Client) -> None:
+        until = datetime(2099, 1, 1, tzinfo=UTC)
+        chat, both = client.settings.update_conversation, ConversationSettings(until, 90)
+        await chat("ann", peer="bob", mute_until=until, device_id="laptop")
+        assert (await chat("ann", peer="bob", disappear_after_s=90, device_id="phone")).settings == both
+        sent = await client.messages.send("bob", to="ann", text="hi", keep_history=True, request_receipt=True)
+        found = (await client.history.conversation("ann", peer="bob")).conversation
+        assert found.last_entry is not None
+        assert found.settings == both
+        assert found.last_entry.message.disappear_time == sent.accept_time + timedelta(seconds=90)
+
+        *_, delivery = (await client.messages.pull("ann", "phone")).deliveries
+        await client.messages.acknowledge("ann", "phone", through_seq=delivery.seq)
+        *_, last = (await client.messages.pull("bob", "phone")).deliveries
+        assert last.message.receipt is not None
+        assert (last.message.receipt.message_ids, last.ephemeral) == ((sent.message_id,), False)
+
+        await client.history.clear("ann", peer="bob", device_id="phone")
+        await client.groups.create("club", "ann", membership_events=True)
+        await client.groups.update("club", title="Club")
+        assert [each.message.event for each in (await client.messages.pull("ann", "laptop")).deliveries] == [
+            SettingsChanged(both),
+            ConversationCleared(sent.header.revision),
+            MembershipChanged(MembershipChange.CREATED, ("ann",)),
+            GroupUpdated(("title",), "Club"),
+        ]
+        with pytest.raises(ValueError, match="no time zone"):
+            await chat("ann", peer="bob", mute_until=until.replace(tzinfo=None))
+        with pytest.raises(ValueError, match="disappear_after_s is 0"):
+            await chat("ann", peer="bob", disappear_after_s=0)
+
+    with_client(scenario, features.LATEST)
+
+
+def test_synchronize_events_and_ephemeral_deliveries_are_recognized() -> None:
+    missed = {"synchronize": {"group_id": "club", "after_revision": 7}}
+    message = message_pb2.Message(content_type=message_pb2.CONTENT_TYPE_EVENT, event=missed)
+    assert Message.of(message).event == SynchronizeRequired("", "club", 7)
+    assert Delivery.of(message_pb2.Delivery(ephemeral=True)).ephemeral
 
 
 def test_types_and_events_of_a_newer_server_are_readable() -> None:
