@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
 from http import HTTPStatus
 from http.cookies import SimpleCookie
 from io import BytesIO
@@ -13,8 +14,9 @@ from urllib.parse import urlencode
 import pytest
 
 from kvraft.backup.parts import verify
-from kvraft.client import Access, Grant, KeyRange, NotFound, Put, SyncClient, Users
+from kvraft.client import Access, Grant, KeyRange, NotFound, PushOutcome, Put, SyncClient, Users
 from kvraft.testing import LocalCluster
+from tests.cli.served import serving
 from tests.cluster.fronts import Front, front
 
 pytestmark = pytest.mark.slow
@@ -252,6 +254,89 @@ def test_what_is_a_users_is_seen_to(client: SyncClient, visitor: Visitor) -> Non
     assert "request 17" not in visitor.go("/audit?user=bob")
 
 
+def row_of(page: str, heading: str, first_cell: str) -> str:
+    """Returns the text of a table's row."""
+    rows = page.partition(f"<h2>{heading}")[2].partition("<h2>")[0].split("<tr>")
+    texts = (" ".join(html.unescape(re.sub("<.*?>", " ", row.partition("</tr>")[0])).split()) for row in rows)
+    return next(text for text in texts if text.startswith(f"{first_cell} "))
+
+
+def test_the_user_page_says_why_a_device_was_not_notified(client: SyncClient, visitor: Visitor) -> None:
+    markup = "<b>x"
+    for user, device in (("kim", "phone"), (markup, "phone")):
+        client.sessions.register_device(user, device)
+
+    def state() -> str:
+        return row_of(visitor.go("/user?user=kim"), "Notifications", "phone")
+
+    def notify(outcome: PushOutcome, delay_s: float = 0) -> None:
+        client.messages.send(markup, to="kim", text=SECRET, keep_history=True)
+        assert "no push worker has taken it" in state()
+        (entry,) = client.push.lease().entries
+        assert "has not reported the outcome" in state()
+        client.push.acknowledge([entry.result(outcome, retry_delay_s=delay_s)])
+
+    assert "it has no push token" in state()
+    client.push.set_token("kim", "phone", "secret-1", provider=markup)
+    assert "No notification is due" in state()
+    notify(PushOutcome.SENT)
+    assert f"The last alert was handed to {markup} at" in state()
+
+    until = datetime(2099, 1, 1, tzinfo=UTC)
+    client.settings.update_conversation("kim", peer=markup, mute_until=until, disappear_after_s=7_200)
+    notify(PushOutcome.SENT)
+    assert "had no alert, because the new messages were muted" in state()
+    assert row_of(visitor.page, "Conversations", markup).endswith(" 2 2099-01-01 00:00:00 2 h 0 min")
+    assert [each for each in (markup, SECRET, "secret-1") if each in visitor.page] == []
+
+    notify(PushOutcome.RETRY, 600)
+    assert "failed in 1 attempt and will be retried at" in state()
+    client.push.set_token(markup, "phone", "secret-1", provider=markup)
+    assert "another device or account took over its push token" in state()
+    client.push.delete_token(markup, "phone")
+    client.push.set_token("kim", "phone", "secret-2")
+    notify(PushOutcome.TOKEN_INVALID)
+    assert "the provider rejected its push token" in state()
+    client.sessions.open("kim", "phone", client.lease.grant(600).lease_id)
+    client.push.set_token("kim", "phone", "secret-3")
+    assert "It is connected" in state()
+
+
+def test_a_user_is_suspended_for_a_time(client: SyncClient, visitor: Visitor) -> None:
+    client.sessions.register_device("lee", "phone")
+    assert "0 B <small>of 67.1 MB" in visitor.go("/user?user=lee")
+    assert ("/do/suspend_user" in visitor.page, "/do/unsuspend_user" in visitor.page) == (True, False)
+    url, start = "/do/suspend_user?user=lee", datetime.now(UTC)
+    visitor.go(url)
+    confirmed = visitor.hidden
+    for hours in ("0", "soon", "9" * 30):
+        visitor.go(url, confirmed | {"hours": hours})
+        assert visitor.status == HTTPStatus.BAD_REQUEST
+    visitor.go(url, confirmed | {"hours": "48", "note": "report 21"})
+    end = client.admin.user_status("lee").suspension_end_time
+    assert end is not None
+    assert start - timedelta(seconds=1) <= end - timedelta(hours=48) <= datetime.now(UTC)
+    assert "report 21" in visitor.go("/audit?user=lee&what=suspend-user")
+    assert "Suspended until" in visitor.go("/user?user=lee")
+    assert "because the user is suspended" in row_of(visitor.page, "Notifications", "phone")
+    visitor.do("/do/unsuspend_user?user=lee")
+    assert "Suspended until" not in visitor.go("/user?user=lee")
+
+
+def test_the_user_page_works_at_lower_feature_levels() -> None:
+    with (
+        serving() as served,
+        served.client() as client,
+        front(served.node.endpoints, command="console") as at,
+    ):
+        client.sessions.register_device("ann", "phone")
+        for level, state in ((1, "need feature level 2"), (2, "it has no push token")):
+            served.node.node.told.feature_level = level
+            page = Visitor(at).go("/user?user=ann")
+            assert state in row_of(page, "Notifications", "phone")
+            assert ("need feature level 3" in page, "/do/suspend_user" in page) == (True, False)
+
+
 def test_a_lease_ends_with_its_keys(client: SyncClient, visitor: Visitor) -> None:
     lease_id = client.lease.grant(600).lease_id
     client.kv.put(b"held", b"", lease_id=lease_id)
@@ -305,11 +390,13 @@ def test_everybody_has_their_own_rights_and_the_console_none() -> None:
     with LocalCluster(1, secure=True) as cluster, SyncClient(cluster.endpoints, tls=cluster.tls) as client:
         assert cluster.tls is not None
         client.auth.update_principal("client", ["admin"])  # the console will have its certificate
-        client.auth.update_role("support", [Grant(Access.READ, Users()), Grant(Access.READ, KeyRange())])
+        client.auth.update_role("support", [Grant(Access.READ, Users("a")), Grant(Access.READ, KeyRange())])
         client.auth.update_principal("root", ["admin"])
         client.auth.update_principal("sam", ["support"])
         tokens = {name: client.auth.create_token(name) for name in ("root", "sam")}
         client.sessions.register_device("ann", "phone")
+        client.groups.create("team", "ann", disappear_after_s=3_600)
+        client.messages.send("ann", group="team", text=SECRET, keep_history=True)
         client.kv.put(b"key", b"value")
         client.auth.enable()
         assert client.auth.who_am_i().principal == "client"
@@ -330,6 +417,9 @@ def test_everybody_has_their_own_rights_and_the_console_none() -> None:
             }
             for url, button in offered.items():
                 assert (button in root.go(url), button in sam.go(url)) == (True, False), url
+            assert ("/do/suspend_user" in root.page, "/do/suspend_user" in sam.page) == (True, False)
+            assert row_of(root.page, "Conversations", "team").endswith(" 1 h 0 min")
+            assert row_of(sam.page, "Conversations", "team").endswith(" unknown")  # not permitted to read it
             sam.go("/do/delete_key?key=key")
             assert "[FORBIDDEN]" in sam.go("/do/delete_key?key=key", sam.hidden)
             assert sam.status == HTTPStatus.FORBIDDEN

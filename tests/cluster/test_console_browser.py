@@ -39,6 +39,7 @@ PAGES = (
     "/backups",
     "/tasks",
     "/do/erase_user?user=ann",
+    "/do/suspend_user?user=ann",
     "/do/delete_key?key=config/limits",
     "/nothing",
 )
@@ -59,7 +60,7 @@ def token(cluster: LocalCluster) -> str:
     with SyncClient(cluster.endpoints) as client:
         for user in ("ann", "bob"):
             client.sessions.register_device(user, "phone")
-        client.messages.send("ann", to="bob", text="hi")
+        client.messages.send("ann", to="bob", text="hi", keep_history=True)
         client.kv.put(b"config/limits", b'{"messages":100}')
         client.auth.update_principal("root", ["admin"])
         token = client.auth.create_token("root").token

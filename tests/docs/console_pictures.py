@@ -5,11 +5,12 @@ from __future__ import annotations
 import random
 import shutil
 import threading
+from datetime import UTC, datetime, timedelta
 from itertools import count
 
 from playwright.sync_api import sync_playwright
 
-from kvraft.client import SyncClient
+from kvraft.client import PushOutcome, SyncClient
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import front
 from tests.docs.blocks import ROOT
@@ -28,6 +29,39 @@ def work(client: SyncClient, stopped: threading.Event) -> None:
         client.kv.put(b"config/%d" % (step % 100), b"x" * 256)
 
 
+def add_user(client: SyncClient) -> None:
+    """Gives bob four devices, each with another state of notifications."""
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
+    for user in ("ann", "cyd"):
+        client.sessions.register_device(user, "phone")
+    for device, provider in (
+        ("laptop", "webpush"),
+        ("old-phone", "fcm"),
+        ("phone", "apns"),
+        ("tablet", "fcm"),
+    ):
+        client.sessions.register_device("bob", device)
+        client.push.set_token("bob", device, f"token-{device}", provider=provider)
+    client.sessions.open("bob", "laptop", client.lease.grant(600).lease_id)
+    client.groups.create("family", "ann", member_ids=["bob", "cyd"], disappear_after_s=7 * 86_400)
+    client.settings.update_conversation("bob", group="family", mute_until=tomorrow)
+    photo = client.media.upload("bob", bytes(480_000), mime_type="image/jpeg", media_id="holiday")
+    client.messages.send("bob", to="cyd", media=photo, keep_history=True)
+    for _ in range(3):
+        client.messages.send("ann", group="family", text="dinner?", keep_history=True)
+    outcomes = {
+        "old-phone": PushOutcome.TOKEN_INVALID,
+        "phone": PushOutcome.SENT,
+        "tablet": PushOutcome.RETRY,
+    }
+    client.push.acknowledge(
+        [
+            each.result(outcomes[each.device_id], retry_delay_s=600 * (each.device_id == "tablet"))
+            for each in client.push.lease().entries
+        ]
+    )
+
+
 def main() -> None:
     with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client, sync_playwright() as playwright:
         stopped = threading.Event()
@@ -43,6 +77,9 @@ def main() -> None:
             page.goto("/")
             page.wait_for_timeout(WATCHED_MS)
             page.screenshot(path=ROOT / "docs" / "operating" / "console.png")
+            add_user(client)
+            page.goto("/user?user=bob")
+            page.screenshot(path=ROOT / "docs" / "operating" / "console-user.png", full_page=True)
             page.emulate_media(color_scheme="dark")
             page.goto("/key?key=config/limits")
             value = page.get_by_label("Value")

@@ -3,7 +3,7 @@
     nodes      cluster overview, node status and membership
     cells      cells, shards and moves
     queues     device queues and their messages
-    users      devices, sessions, groups and contacts
+    users      a user's devices, notifications, conversations, media and suspension
     keys       keys and values
     leases     leases with their keys and sessions
     rights     principals, roles and permissions
