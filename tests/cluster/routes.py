@@ -71,6 +71,12 @@ def _response_to(request: Message) -> Any:
     return message_factory.GetMessageClass(_RPCS[type(request)][1].output_type)()
 
 
+def _take(fields: dict[str, Any], path: str) -> Any:
+    """Removes and returns a field, which may be nested."""
+    name, _, rest = path.partition(".")
+    return _take(fields[name], rest) if rest else fields.pop(name)
+
+
 class Connection:
     """One caller on one route. A Pipeline stream stays open between calls, until it fails."""
 
@@ -163,7 +169,7 @@ class Connection:
     def _rest(self, request: Message, key: str) -> Outcome:
         route = next(each for each in routes() if each.method is _RPCS[type(request)][1])
         fields = json_format.MessageToDict(request, preserving_proto_field_name=True)
-        path = re.sub(r"\{(\w+)\}", lambda match: quote(fields.pop(match[1]), safe=""), route.template)
+        path = re.sub(r"\{([\w.]+)\}", lambda match: quote(_take(fields, match[1]), safe=""), route.template)
         body = fields.get(route.body, fields)  # the field that the route names, or all of them
         query = urlencode({name: "true" if value is True else value for name, value in fields.items()})
         path, body = (path, body) if route.body else (f"{path}?{query}", None)

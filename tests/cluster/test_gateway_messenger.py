@@ -19,6 +19,7 @@ from grpc_status import rpc_status
 
 from kvraft.testing import LocalCluster
 from kvraft.v1 import (
+    admin_pb2,
     group_pb2,
     history_pb2,
     message_pb2,
@@ -29,6 +30,7 @@ from kvraft.v1 import (
 )
 from tests.cluster.fronts import Front, bearer, secured_front
 from tests.cluster.harness import PATIENCE_S
+from tests.cluster.moderation import moderate
 from tests.cluster.routes import OK, REQUEST_ROUTES, Connection
 
 pytestmark = pytest.mark.slow
@@ -95,6 +97,9 @@ def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway:
         push_pb2.SetPushTokenRequest(**device, token={"token": "secret"}),
         push_pb2.ListPushTokensRequest(user_id=bob.id),
         push_pb2.DeletePushTokenRequest(**device),
+        message_pb2.UpdateConversationSettingsRequest(**chat, settings={"mute_until": {"seconds": 1 << 32}}),
+        settings_pb2.ListConversationSettingsRequest(user_id=bob.id),
+        admin_pb2.GetUserStatusRequest(user_id=bob.id),
     ):
         assert ann.tries(request).reason == "FORBIDDEN", request
         bob.does(request)
@@ -105,7 +110,19 @@ def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway:
     assert ann.tries(clearing).reason == "FORBIDDEN"
     assert bob.does(clearing).through_revision == entry.revision
     assert not bob.does(history_pb2.ListHistoryRequest(**chat)).entries
-    assert bob.tries(push_pb2.LeasePushEntriesRequest(max_entries=1)).reason == "FORBIDDEN"
+    for request in (
+        push_pb2.LeasePushEntriesRequest(max_entries=1),
+        admin_pb2.SuspendUserRequest(user_id=bob.id),
+        admin_pb2.GetQuotasRequest(),
+        admin_pb2.UpdateQuotasRequest(quotas={"queue_share_percent": 100}),
+    ):
+        assert bob.tries(request).reason == "FORBIDDEN", request
+
+
+@pytest.mark.parametrize("route", ["REST", "device"])
+def test_moderation(cluster: LocalCluster, gateway: Front, route: str) -> None:
+    ids = [f"{name}-{route}" for name in ("owner", "reader", "spammer", "club")]
+    moderate(gateway, route, cluster.admin_token, cluster.user_token, ids)
 
 
 @pytest.mark.parametrize("route", ["REST", "device", "Pipeline"])
