@@ -35,6 +35,7 @@ from tests.cluster.cells import Cells
 from tests.cluster.devices import TRANSPORTS, Device, text
 from tests.cluster.fronts import secured_front
 from tests.cluster.harness import PATIENCE_S, until
+from tests.cluster.moderation import moderate
 
 pytestmark = pytest.mark.slow
 
@@ -111,6 +112,12 @@ def test_a_chat_needs_only_one_connection(site: Site, phone: Connect, transport:
     bobs.close()
     anns.wait(lambda: anns.is_online(bob) is False)
     assert queued(site, bob) == 0  # the acknowledgement just before the close was applied
+
+
+@pytest.mark.parametrize(("route", "cells"), [("REST", (0, 1, 1, 0)), ("device", (0, 0, 1, 1))])
+def test_moderation_across_cells(site: Site, route: str, cells: tuple[int, ...]) -> None:
+    cluster, ids = site.cells[0], [site.new_id(cell_id) for cell_id in cells]
+    moderate(site.gateway, route, cluster.auth.admin_token, cluster.user_token, ids)
 
 
 def test_a_device_does_not_receive_its_own_group_messages(site: Site, phone: Connect) -> None:
