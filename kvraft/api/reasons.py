@@ -389,6 +389,7 @@ class Reason(ReasonRow):
         "PERMISSION_DENIED",
         "the caller lacks the required permission",
         "check its roles with `kvctl auth whoami`",
+        number=83,
     )
     RIGHTS_CHANGED = _row(
         "UNAVAILABLE",

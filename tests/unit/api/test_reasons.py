@@ -65,6 +65,7 @@ NUMBERS = {
     "IDEMPOTENCY_KEY_REUSED": 67,
     "ANSWER_ERASED": 68,
     "INVALID_ARGUMENT": 90,
+    "FORBIDDEN": 83,
     "MEDIA_NOT_FOUND": 150,
     "MEDIA_ID_REUSED": 151,
     "MEDIA_QUOTA_EXCEEDED": 152,
@@ -82,6 +83,11 @@ def test_the_numbers_on_disk_never_change() -> None:
     assert {name: stored_reason(number).name for name, number in NUMBERS.items()} == dict(
         zip(NUMBERS, NUMBERS, strict=True)
     )
+
+
+def test_every_failure_of_the_state_machine_can_be_stored() -> None:
+    sources = "".join(path.read_text() for path in (ROOT / "kvraft/machine").rglob("*.py"))
+    assert set(re.findall(r"\bReason\.([A-Z_]+)", sources)) <= set(NUMBERS)
 
 
 def test_each_reason_is_one_of_its_own() -> None:
