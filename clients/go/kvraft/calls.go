@@ -38,7 +38,8 @@ func (c *call) end(err *Error) {
 func newCall(request, reply any) *call {
 	message, isMessage := request.(proto.Message)
 	answer, isAnswer := reply.(proto.Message)
-	if !isMessage || !isAnswer || isNumbered(request) || isEphemeral(request) || isLongPoll(request) {
+	// A pipeline would ignore the wait of a long poll.
+	if !isMessage || !isAnswer || isNumbered(request) || isEphemeral(request) || waitField(request) != nil {
 		return nil
 	}
 	found := &call{reply: answer, done: make(chan struct{})}
@@ -60,12 +61,6 @@ func newCall(request, reply any) *call {
 	}
 	found.command = encoded
 	return found
-}
-
-// isLongPoll reports whether the request waits for push entries. A pipeline would ignore the wait.
-func isLongPoll(request any) bool {
-	lease, ok := request.(*kvraftv1.LeasePushEntriesRequest)
-	return ok && lease.GetWait() != nil
 }
 
 // places says of each request that can travel in a WriteCommand in which field it does, the innermost first.

@@ -34,7 +34,8 @@ type Config struct {
 	// Endpoints are node addresses, as host:port or unix:/path. List all nodes, so that the client can fail over
 	// and reach the leader directly.
 	Endpoints []string
-	// Timeout limits calls whose context has no deadline. The default is 5 seconds.
+	// Timeout limits calls whose context has no deadline. The default is 5 seconds. The wait of a long
+	// poll is added to it.
 	Timeout time.Duration
 	// TLS returns the TLS configuration for each new connection; see [TLSFiles]. Nil selects plaintext.
 	TLS func() (*tls.Config, error)
@@ -127,7 +128,7 @@ func (c *Client) Invoke(
 ) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.nodes.timeout)
+		ctx, cancel = context.WithTimeout(ctx, c.nodes.timeout+waitOf(request))
 		defer cancel()
 	}
 	if revoke, ok := request.(*kvraftv1.RevokeSessionsRequest); ok && revoke != nil && !isNumbered(revoke) {

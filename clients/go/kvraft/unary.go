@@ -19,7 +19,7 @@ func (n *nodes) invoke(
 	ctx context.Context, method string, request, reply any, options ...grpc.CallOption,
 ) error {
 	changes, repeatable := levelOf(method, request)
-	maybeApplied := false
+	maybeApplied, waitEnd := false, time.Now().Add(waitOf(request))
 	for pause := n.pacing(); ; {
 		at, err := n.current(), (*Error)(nil)
 		if isEphemeral(request) {
@@ -47,17 +47,18 @@ func (n *nodes) invoke(
 		if !pause(ctx) {
 			return late(ctx, err, maybeApplied)
 		}
+		request = withWaitUntil(request, waitEnd)
 	}
 }
 
-// attempt asks one node. What can be asked again elsewhere leaves half of the time for that.
+// attempt asks one node. What can be asked again elsewhere leaves half of the time after its wait for that.
 func (n *nodes) attempt(
 	ctx context.Context, at *node, repeatable bool,
 	method string, request, reply any, options []grpc.CallOption,
 ) *Error {
 	if deadline, ok := ctx.Deadline(); ok && repeatable && len(n.given) > 1 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		ctx, cancel = context.WithTimeout(ctx, (time.Until(deadline)+waitOf(request))/2)
 		defer cancel()
 	}
 	// As conn.Invoke does it; but here it is seen whether there was a connection to send anything over.

@@ -3,7 +3,6 @@ import {
   create,
   type DescMessage,
   type DescMethodUnary,
-  isMessage,
   type Message,
   type MessageShape,
   toBinary,
@@ -12,9 +11,8 @@ import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { type Consistency, type ResponseHeader, ResponseHeaderSchema } from "./gen/kvraft/v1/common_pb.js";
 import { GetRequestSchema, type KeyValue } from "./gen/kvraft/v1/kv_pb.js";
 import { type ReadResult, WriteCommandSchema, type WriteResult } from "./gen/kvraft/v1/pipeline_pb.js";
-import { LeasePushEntriesRequestSchema } from "./gen/kvraft/v1/push_pb.js";
 import { UserDataCommandSchema } from "./gen/kvraft/v1/user_data_pb.js";
-import { isEphemeral, isNumbered } from "./invoke.js";
+import { isEphemeral, isNumbered, waitOf } from "./invoke.js";
 
 /** What a call is in a pipeline: a command, as it is sent, or a key to read. */
 export type Part = { command: Uint8Array } | { key: Uint8Array; consistency: Consistency };
@@ -35,7 +33,7 @@ const PLACES = new Map<string, number[]>(
 export function partOf(schema: DescMessage, request: Message): Part | undefined {
   if (isNumbered(request) || isEphemeral(request)) return undefined;
   // A pipeline would ignore the wait.
-  if (isMessage(request, LeasePushEntriesRequestSchema) && request.wait) return undefined;
+  if (waitOf(request)) return undefined;
   if (schema === GetRequestSchema) {
     const { key, consistency, minRevision } = request as MessageShape<typeof GetRequestSchema>;
     return minRevision ? undefined : { key: key.slice(), consistency };

@@ -39,7 +39,7 @@ export interface Config extends Access {
    * reach the leader directly.
    */
   endpoints: readonly string[];
-  /** Timeout per call in milliseconds, including retries. The default is 5,000. */
+  /** Timeout per call in milliseconds, including retries. The default is 5,000. A long poll adds its wait. */
   timeoutMs?: number | undefined;
 }
 

@@ -1,7 +1,12 @@
 import { randomBytes } from "node:crypto";
 
 import { create, type DescMessage, type DescMethodUnary, isMessage, type MessageShape } from "@bufbuild/protobuf";
-import { MethodOptions_IdempotencyLevel as Level } from "@bufbuild/protobuf/wkt";
+import {
+  DurationSchema,
+  durationFromMs,
+  durationMs,
+  MethodOptions_IdempotencyLevel as Level,
+} from "@bufbuild/protobuf/wkt";
 
 import { failed, KvraftError, late } from "./errors.js";
 import { RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
@@ -9,6 +14,9 @@ import { SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
 import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
 import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
+
+/** The longest wait that a node accepts. */
+const WAIT_MS_MAX = 60_000;
 
 /** A call's timeout in milliseconds and its cancellation signal. */
 export interface Limits {
@@ -20,10 +28,12 @@ export interface Limits {
 export async function invoke<I extends DescMessage, O extends DescMessage>(
   nodes: Nodes,
   method: DescMethodUnary<I, O>,
-  request: MessageShape<I>,
-  { signal, timeoutMs = nodes.timeoutMs }: Limits,
+  given: MessageShape<I>,
+  { signal, timeoutMs = nodes.timeoutMs + waitOf(given) }: Limits,
   headers?: ConstructorParameters<typeof Headers>[0],
 ): Promise<MessageShape<O>> {
+  let request = given;
+  const waitEnd = performance.now() + waitOf(request);
   const until = performance.now() + timeoutMs;
   const isOver = (): boolean => signal?.aborted || performance.now() >= until;
   const isRepeatable = method.idempotency !== Level.IDEMPOTENCY_UNKNOWN || isNumbered(request);
@@ -36,7 +46,8 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
       at = isEphemeral(request) ? await nodes.find(signal) : nodes.current;
       const leftMs = until - performance.now();
       // Time for another node, if that may be asked.
-      const attemptMs = Math.ceil(isRepeatable && nodes.given.length > 1 ? leftMs / 2 : leftMs);
+      const sharedMs = Math.min(leftMs, (leftMs + waitOf(request)) / 2);
+      const attemptMs = Math.ceil(isRepeatable && nodes.given.length > 1 ? sharedMs : leftMs);
       return (await at.transport.unary(method, signal, Math.max(attemptMs, 1), headers, request)).message;
     } catch (error) {
       last = error instanceof KvraftError ? error : failed(error, at!.address);
@@ -46,8 +57,18 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
     if (!last.repeats || (maybeApplied && !isRepeatable)) throw last.having(maybeApplied);
     if (at) nodes.leave(at);
     await pause(signal, until);
+    // The retry of a long poll has the rest of its wait, unless a request ID requires the same request.
+    if (waitOf(request) && !isNumbered(request)) {
+      request = { ...request, wait: durationFromMs(Math.max(0, Math.floor(waitEnd - performance.now()))) };
+    }
   }
   throw late(signal, last, maybeApplied);
+}
+
+/** Returns how many milliseconds a node may hold the response to a request: 0 unless it is a long poll. */
+export function waitOf(request: object): number {
+  const wait = "wait" in request && isMessage(request.wait, DurationSchema) ? durationMs(request.wait) : 0;
+  return Math.min(Math.max(0, wait), WAIT_MS_MAX);
 }
 
 /** Keeps RevokeSessions out of batches by giving it an idempotency key: the node may hold its response for a second. */

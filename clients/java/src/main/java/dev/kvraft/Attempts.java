@@ -18,11 +18,12 @@ final class Attempts<Q extends Message, A> {
     final CompletableFuture<A> result = new CompletableFuture<>();
     private final Nodes nodes;
     private final MethodDescriptor<Q, A> method;
-    private final Q request;
     private final Executor executor;
+    private final long waitEnd;
     private final long until;
     private final Pacing pacing;
     private final boolean isRepeatable;
+    private Q request;
     private KvraftException last;
     private boolean maybeApplied;
 
@@ -31,7 +32,8 @@ final class Attempts<Q extends Message, A> {
         this.method = method;
         this.request = request;
         this.executor = executor;
-        until = System.nanoTime() + nodes.timeout.toNanos();
+        waitEnd = System.nanoTime() + LongPolls.waitOf(request).toNanos();
+        until = waitEnd + nodes.timeout.toNanos();
         pacing = new Pacing(nodes.count());
         isRepeatable = method.isSafe() || method.isIdempotent() || isNumbered(request);
     }
@@ -71,6 +73,9 @@ final class Attempts<Q extends Message, A> {
             fail(KvraftException.late(last, maybeApplied));
             return;
         }
+        if (last != null && !isNumbered(request)) { // a request ID requires the same request
+            request = LongPolls.withWait(request, Duration.ofNanos(Math.max(0, waitEnd - System.nanoTime())));
+        }
         if (!isEphemeral(request)) {
             ask(nodes.current());
             return;
@@ -86,8 +91,9 @@ final class Attempts<Q extends Message, A> {
 
     private void ask(Node at) {
         Duration left = Duration.ofNanos(until - System.nanoTime());
-        // What can be asked again elsewhere leaves half of the time for that.
-        Duration patience = isRepeatable && nodes.count() > 1 ? left.dividedBy(2) : left;
+        // What can be asked again elsewhere leaves half of the time after its wait for that.
+        Duration shared = left.plus(LongPolls.waitOf(request)).dividedBy(2);
+        Duration patience = isRepeatable && nodes.count() > 1 && shared.compareTo(left) < 0 ? shared : left;
         CompletableFuture<A> attempt = nodes.attempt(at, method, request, patience);
         attempt.whenComplete((answer, error) -> {
             if (error == null) {

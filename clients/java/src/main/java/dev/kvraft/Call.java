@@ -7,7 +7,6 @@ import com.google.protobuf.Message;
 import dev.kvraft.v1.Consistency;
 import dev.kvraft.v1.GetRequest;
 import dev.kvraft.v1.GetResponse;
-import dev.kvraft.v1.LeasePushEntriesRequest;
 import dev.kvraft.v1.ReadResult;
 import dev.kvraft.v1.ResponseHeader;
 import dev.kvraft.v1.UserDataCommand;
@@ -62,7 +61,7 @@ final class Call {
         if (Attempts.isNumbered(request) || Attempts.isEphemeral(request)) {
             return null;
         }
-        if (request instanceof LeasePushEntriesRequest lease && lease.hasWait()) {
+        if (!LongPolls.waitOf(request).isZero()) {
             return null; // a pipeline would ignore the wait
         }
         if (request instanceof GetRequest get && get.getMinRevision() == 0) {

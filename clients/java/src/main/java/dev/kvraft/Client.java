@@ -293,7 +293,7 @@ public final class Client implements AutoCloseable {
             this.endpoints = endpoints;
         }
 
-        /** Sets the timeout of each call, including retries. The default is 5 seconds. */
+        /** Sets the timeout of each call, including retries. The default is 5 seconds. A long poll adds its wait. */
         public Builder timeout(Duration timeout) {
             this.timeout = timeout;
             return this;

@@ -1,0 +1,35 @@
+package kvraft
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// waitMax is the longest wait that a node accepts.
+const waitMax = time.Minute
+
+// waitField returns the wait of a long poll, or nil if the request is none.
+func waitField(request any) *durationpb.Duration {
+	if poll, ok := request.(interface{ GetWait() *durationpb.Duration }); ok {
+		return poll.GetWait()
+	}
+	return nil
+}
+
+// waitOf returns how long a node may hold the response to a request.
+func waitOf(request any) time.Duration {
+	return min(max(0, waitField(request).AsDuration()), waitMax)
+}
+
+// withWaitUntil returns a long poll with the rest of its wait, for a retry. One with a request ID must not change.
+func withWaitUntil(request any, end time.Time) any {
+	if waitOf(request) == 0 || isNumbered(request) {
+		return request
+	}
+	retry, rest := proto.Clone(request.(proto.Message)), durationpb.New(max(0, time.Until(end)))
+	wait := waitField(retry)
+	wait.Seconds, wait.Nanos = rest.Seconds, rest.Nanos
+	return retry
+}

@@ -1,0 +1,65 @@
+package kvraft
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	kvraftv1 "kvraft.dev/go/kvraft/v1"
+)
+
+// slowPulls fails its first call, and records what the second one may take.
+type slowPulls struct {
+	kvraftv1.UnimplementedMessageServiceServer
+	calls      atomic.Int32
+	wait, left atomic.Int64
+}
+
+func (p *slowPulls) PullMessages(
+	ctx context.Context, request *kvraftv1.PullMessagesRequest,
+) (*kvraftv1.PullMessagesResponse, error) {
+	if p.calls.Add(1) == 1 {
+		return nil, status.Error(codes.Unavailable, "stopping")
+	}
+	deadline, _ := ctx.Deadline()
+	p.wait.Store(int64(request.Wait.AsDuration()))
+	p.left.Store(int64(time.Until(deadline)))
+	return &kvraftv1.PullMessagesResponse{}, nil
+}
+
+func TestEachAttemptOfALongPollOutlastsItsWait(t *testing.T) {
+	node, pulls, endpoints := grpc.NewServer(), &slowPulls{}, []string{}
+	kvraftv1.RegisterMessageServiceServer(node, pulls)
+	defer node.Stop()
+	for range 2 {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		endpoints = append(endpoints, listener.Addr().String())
+		go func() { _ = node.Serve(listener) }()
+	}
+	client, err := New(Config{Endpoints: endpoints})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	request := &kvraftv1.PullMessagesRequest{Wait: durationpb.New(20 * time.Second)}
+	if _, err := client.Messages.PullMessages(t.Context(), request); err != nil {
+		t.Fatal(err)
+	}
+	wait, left := time.Duration(pulls.wait.Load()), time.Duration(pulls.left.Load())
+	if wait < 10*time.Second || wait >= 20*time.Second || left <= wait {
+		t.Errorf("the retry waits %v and may take %v", wait, left)
+	}
+	if request.Wait.AsDuration() != 20*time.Second {
+		t.Error("the caller's request has changed")
+	}
+}

@@ -1,0 +1,62 @@
+package dev.kvraft;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.kvraft.v1.MessageServiceGrpc.MessageServiceImplBase;
+import dev.kvraft.v1.PullMessagesRequest;
+import dev.kvraft.v1.PullMessagesResponse;
+import io.grpc.Context;
+import io.grpc.Grpc;
+import io.grpc.InsecureServerCredentials;
+import io.grpc.Server;
+import io.grpc.Status;
+import io.grpc.stub.StreamObserver;
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** The deadlines of long polls, without a cluster. */
+@Timeout(20)
+class LongPollsTest {
+    private record Attempt(long waitMs, long leftMs) {}
+
+    /** Fails the first attempt. */
+    private static final class Pulls extends MessageServiceImplBase {
+        final List<Attempt> attempts = new CopyOnWriteArrayList<>();
+
+        @Override
+        public void pullMessages(PullMessagesRequest request, StreamObserver<PullMessagesResponse> answer) {
+            long leftMs = Context.current().getDeadline().timeRemaining(TimeUnit.MILLISECONDS);
+            attempts.add(new Attempt(LongPolls.waitOf(request).toMillis(), leftMs));
+            if (attempts.size() == 1) {
+                answer.onError(Status.UNAVAILABLE.asException());
+                return;
+            }
+            answer.onNext(PullMessagesResponse.getDefaultInstance());
+            answer.onCompleted();
+        }
+    }
+
+    @Test
+    void eachAttemptOutlastsItsWait() throws IOException {
+        Pulls pulls = new Pulls();
+        Server node = Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
+                .addService(pulls)
+                .build()
+                .start();
+        try (Client client = Client.builder("127.0.0.1:" + node.getPort()).build()) {
+            client.messages()
+                    .pullMessages(pull -> pull.getWaitBuilder().setSeconds(20))
+                    .join();
+            assertEquals(20_000, pulls.attempts.get(0).waitMs());
+            assertTrue(pulls.attempts.get(1).waitMs() < 20_000);
+            pulls.attempts.forEach(each -> assertTrue(each.leftMs() > each.waitMs(), each.toString()));
+        } finally {
+            node.shutdownNow();
+        }
+    }
+}
