@@ -7,11 +7,14 @@
     KVRAFT_TOKEN_FILE=pusher.token python examples/push/worker.py https://push.example.com/notify
 
 The worker reads KVRAFT_ENDPOINTS and KVRAFT_{CA,CERT,KEY,TOKEN}_FILE, as kvctl does. The webhook calls APNs,
-FCM or another provider, and its status decides the outcome:
+FCM or another provider. It shows `alert`, or sends a silent notification if that is null, and sets the badge
+to `unread_count`. `alert.message_id` can serve as the collapse ID. Its status decides the outcome:
 
     2xx         the notification was sent
-    404, 410    the provider rejected the token, which is deleted; a wrong webhook URL must not return these
-    other       the entry is retried with exponential backoff, as after a timeout or a connection error
+    404, 410    the provider rejected the token, which is deleted; a wrong webhook URL must not return these.
+                With the response header `Push-Token-Kind: voip`, it was `voip_token` and not `token`
+    other       the entry is retried with exponential backoff, as after a timeout or a connection error, but
+                no earlier than the header Retry-After says
 
 Run any number of workers. They are stateless: the entries of one that crashes return to the feed when their
 lease expires. A device may therefore be notified twice.
@@ -27,6 +30,8 @@ import logging
 import os
 import random
 import sys
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
 from pathlib import Path
 
 import httpx
@@ -38,11 +43,13 @@ from kvraft.client import (
     PushEntry,
     PushOutcome,
     PushResult,
+    PushTokenKind,
     RefusedError,
     TlsFiles,
 )
 
 BACKOFF_S_MAX = 600
+RETRY_DELAY_S_MAX = 3_600
 log = logging.getLogger("push")
 
 
@@ -54,8 +61,7 @@ async def work(client: Client, webhook: httpx.URL, *, concurrency: int, lease_s:
                 leased = await client.push.lease(max_entries=concurrency, lease_s=lease_s, wait_s=60)
                 # Half of the lease remains for the acknowledgement, which may have to wait for a failover.
                 calls = [notify(http, webhook, entry, timeout_s=lease_s / 2) for entry in leased.entries]
-                if results := await asyncio.gather(*calls):
-                    await client.push.acknowledge(results)
+                await client.push.acknowledge(await asyncio.gather(*calls))
             except (RefusedError, InvalidArgument):
                 raise
             except KvraftError as error:
@@ -72,17 +78,32 @@ async def notify(
         async with asyncio.timeout(timeout_s):
             response = await http.post(webhook, json=body)
     except (httpx.HTTPError, TimeoutError) as error:
-        problem = repr(error)
+        problem, least_s = repr(error), 0.0
     else:
         if response.is_success:
             return entry.result(PushOutcome.SENT)
         if response.status_code in (404, 410):
             log.warning("%r/%r: the token is invalid", entry.user_id, entry.device_id)
-            return entry.result(PushOutcome.TOKEN_INVALID)
-        problem = f"status {response.status_code}"
-    delay_s = min(BACKOFF_S_MAX, 2 ** min(entry.attempt - 1, 10)) * random.uniform(0.5, 1)
+            is_voip = response.headers.get("Push-Token-Kind") == PushTokenKind.VOIP
+            kind = PushTokenKind.VOIP if is_voip else PushTokenKind.ALERT
+            return entry.result(PushOutcome.TOKEN_INVALID, token_kind=kind)
+        problem, least_s = f"status {response.status_code}", retry_after_s(response)
+    backoff_s = min(BACKOFF_S_MAX, 2 ** min(entry.attempt - 1, 10)) * random.uniform(0.5, 1)
+    delay_s = min(max(backoff_s, least_s), RETRY_DELAY_S_MAX)
     log.warning("%r/%r: %s; retrying in %.1f s", entry.user_id, entry.device_id, problem, delay_s)
     return entry.result(PushOutcome.RETRY, retry_delay_s=delay_s)
+
+
+def retry_after_s(response: httpx.Response) -> float:
+    """Returns the delay in the Retry-After header, which has seconds or a date; 0 if it is invalid."""
+    value = response.headers.get("Retry-After", "")
+    if value.isascii() and value.isdigit():
+        return float(value)
+    try:
+        date = parsedate_to_datetime(value)
+    except (ValueError, OverflowError):
+        return 0.0
+    return (date.replace(tzinfo=date.tzinfo or UTC) - datetime.now(UTC)).total_seconds()
 
 
 def connect() -> Client:

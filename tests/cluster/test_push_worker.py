@@ -12,6 +12,7 @@ import urllib.request
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -134,8 +135,12 @@ def test_workers_notify_every_device_through_crashes(tmp_path: Path, webhook: We
         token = await worker_token(cluster, tmp_path / "pusher.token")
         await asyncio.gather(*(client.sessions.register_device(user, "phone") for user in users))
         await asyncio.gather(*(client.push.set_token(user, "phone", user, provider="test") for user in users))
+        revisions = {}
         for user in users:
-            await client.messages.send("ann", to=user, text="secret")
+            sent = await client.messages.send(
+                "ann", to=user, text="secret", message_id="first", keep_history=True
+            )
+            revisions[user] = sent.header.revision
         leader = await cluster.leader()
         waiting = await asyncio.to_thread(feed_metrics, ops[leader])
         assert waiting["kvraft_push_ready_entries"] == len(users)
@@ -154,7 +159,9 @@ def test_workers_notify_every_device_through_crashes(tmp_path: Path, webhook: We
         attempts = defaultdict(list)
         for entry in webhook.notified():
             attempts[entry["user_id"]].append(entry["attempt"])
-            assert entry["alert"] == {"sender_id": "ann", "group_id": "", "content_type": "text"}
+            alert = {"sender_id": "ann", "group_id": "", "content_type": "text", "message_id": "first"}
+            assert entry["alert"] == alert | {"revision": revisions[entry["user_id"]]}
+            assert entry["unread_count"] == 1
         assert {user: len(each) for user, each in attempts.items()} == dict.fromkeys(users, 1) | {"flaky": 3}
         assert all(attempts[entry["user_id"]][0] > 1 for entry in webhook.requests["/stuck"])
         assert [(await client.push.tokens(user)).tokens for user in ("gone", "unknown")] == [(), ()]
@@ -165,11 +172,20 @@ def test_workers_notify_every_device_through_crashes(tmp_path: Path, webhook: We
 
         webhook.requests.clear()
         await cluster.kill(await cluster.leader())
+        async with Client(
+            cluster.endpoints, tls=cluster.tls, token=cluster.user_token(USERS[0]), timeout_s=PATIENCE_S
+        ) as app:
+            await app.settings.update_conversation(
+                USERS[0], peer="ann", mute_until=datetime(2100, 1, 1, tzinfo=UTC), device_id="phone"
+            )
+            with pytest.raises(PermissionDenied):
+                await app.settings.update_conversation(USERS[1], peer="ann", mute_until=None)
         await asyncio.gather(*(client.messages.send("ann", to=user, text="again") for user in USERS))
         await drained(client, USERS)
         assert {(entry["user_id"], entry["waiting_messages"]) for entry in webhook.notified()} == {
             (user, 2) for user in USERS
         }
+        assert {entry["user_id"] for entry in webhook.notified() if entry["alert"] is None} == {USERS[0]}
         assert [process.poll() for process in competing] == [None, None]
 
     async def run() -> None:
