@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple
 
 from kvraft.api.limits import DEVICES_MAX, MEMBERS_MAX, READ_RECEIPT_MESSAGES_MAX
@@ -13,6 +14,7 @@ from kvraft.machine import features, work
 from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, group_rows, keys, previews
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
@@ -71,7 +73,10 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if group_id else 1
     yield work.ahead_for_queues(senders_max * DEVICES_MAX + len(previewed))
     _store(space, user_id, place, view, unread_before)
+    spans: list[int] = []
     if group_id:
+        if before < view.after_revision and conversation is not None:
+            spans = _spans(space, conversation, max(before, conversation.floor_revision()))
         before = max(
             before, previewed[0].effect.revision - 1 if conversation is None else view.after_revision
         )
@@ -90,6 +95,8 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
         return response
     marker = cell_pb2.Effect.Marker()
     marker.after_revision = before
+    if spans:
+        marker.spans.extend(spans)
     if not group_id:
         marker.notifies = _has_received(space, conversation, before, last, user_id)
     elif space.shards is not None and blocked:  # the group's cell may not have the reader's rows
@@ -99,6 +106,25 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     effect.is_optional, effect.prepared = True, view.read_revision
     yield from Route(space, user_id, [group_id or event.user_id]).send(effect)
     return response
+
+
+def _spans(space: UserSpace, conversation: Conversation, after: int) -> list[int]:
+    """Returns `Marker.spans` for the entries after a revision through the read marker."""
+    if space.level < features.RECEIPTS_ACROSS_GAPS:
+        return []
+    view, through = conversation.view, conversation.view.read_revision
+    found: deque[tuple[int, int]] = deque(maxlen=READ_RECEIPT_MESSAGES_MAX)
+    for _, row in space.state.scan(
+        *conversation.place.between(history_rows.SPAN, after, view.after_revision)
+    ):
+        space.looked_at += 1
+        span = history_rows.decode_span(row)
+        if span.after_revision >= through:
+            break
+        found.append((max(after, span.after_revision), min(through, span.last_revision)))
+    if found and through > view.after_revision:
+        found.append((view.after_revision, through))
+    return list(chain.from_iterable(reversed(found)))
 
 
 def _store(space: UserSpace, user_id: str, place: Place, view: Thread, unread_before: int) -> None:
@@ -156,13 +182,19 @@ def _event(space: UserSpace, request: history_pb2.MarkReadRequest, through_revis
 def _has_received(
     space: UserSpace, conversation: Conversation | None, after: int, last: Entry | None, user_id: str
 ) -> bool:
-    """Returns whether the peer sent one of the entries after a revision through `last`."""
+    """Returns whether the peer sent one of the entries after a revision through `last`. An earlier owner of
+    the peer's ID does not count."""
     if conversation is None or last is None:
         return False
-    if last.kind == history_rows.MESSAGE and _sender_of(last) != user_id:
+    peer_id = _sender_of(last)
+    if last.kind == history_rows.MESSAGE and peer_id != user_id:
         space.looked_at += work.of_row(last.message)
-        return True
-    return any(_senders(space, conversation.entries(after, last.revision, reverse=True), user_id))
+    else:
+        senders = _senders(space, conversation.entries(after, last.revision, reverse=True), user_id)
+        peer_id, last = next(senders, ("", None))
+    return last is not None and not revocations.is_erased_since(
+        space.state, peer_id, last.accept_ms, last.revision
+    )
 
 
 def _previewed(space: UserSpace, request: history_pb2.MarkReadRequest) -> list[_Preview]:
@@ -189,9 +221,17 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
         if not _is_member(space, group_id, reader_id, effect.revision):
             return None
         log, blocked = history_rows.group_log(group_id), set(marker.blocked_ids)
-        senders = _senders(space, _newest_first(space, log, marker.after_revision, through), reader_id)
+        spans = marker.spans
+        entries = (
+            _in_spans(space, log, spans)
+            if spans
+            else _newest_first(space, log, marker.after_revision, through)
+        )
+        senders = _senders(space, entries, reader_id)
         user_ids = [
-            each for each, at in senders if each not in blocked and _is_member(space, group_id, each, at)
+            each
+            for each, entry in senders
+            if each not in blocked and _is_member(space, group_id, each, entry.revision)
         ]
     else:
         if not owner_ids or space.get(keys.blocked_key(event.user_id, reader_id)) is not None:
@@ -202,6 +242,12 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
         marker_key = log.marker(reader_id)
         space.put(marker_key, through.to_bytes(8), space.get(marker_key))
     return Route(space, group_id or event.user_id, user_ids).send(_notification(space, event, True))
+
+
+def _in_spans(space: UserSpace, log: Place, spans: Sequence[int]) -> Iterator[Entry]:
+    for at in range(0, len(spans), 2):
+        space.looked_at += 2
+        yield from _newest_first(space, log, spans[at], spans[at + 1])
 
 
 def _newest_first(space: UserSpace, log: Place, after: int, through: int) -> Iterable[Entry]:
@@ -232,12 +278,12 @@ def _sender_of(entry: Entry) -> str:
     return message_pb2.Message.FromString(entry.message).sender_id
 
 
-def _senders(space: UserSpace, entries: Iterable[Entry], reader_id: str) -> Iterator[tuple[str, int]]:
-    """Yields each other user who sent one of the first entries, with the revision of the first such."""
+def _senders(space: UserSpace, entries: Iterable[Entry], reader_id: str) -> Iterator[tuple[str, Entry]]:
+    """Yields each other user who sent one of the first entries, with the first such entry."""
     seen = {reader_id}
     for entry in islice(entries, READ_RECEIPT_MESSAGES_MAX):
         space.looked_at += work.of_row(entry.message)
         sender_id = _sender_of(entry)
         if entry.kind == history_rows.MESSAGE and sender_id not in seen:
             seen.add(sender_id)
-            yield sender_id, entry.revision
+            yield sender_id, entry

@@ -1,4 +1,4 @@
-"""The cost of read markers. `tests/sim/chat` checks their results against a model."""
+"""Read receipts, and the cost of read markers. `tests/sim/chat` checks the markers against a model."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvraft.v1 import history_pb2
+from kvraft.v1 import admin_pb2, contact_pb2, history_pb2
 from tests.unit.machine.users.message_store import MessageStore
 
 
@@ -40,3 +40,37 @@ def test_a_message_that_is_read_at_once_needs_no_scan(
             store.acknowledge(seq, user_id="ada")
         assert (response.read_revision, response.unread_count) == (revision, 0)
         assert receipt.message.event.read.through_revision == revision
+
+
+@pytest.mark.parametrize("is_unblocked", [False, True])
+def test_a_block_on_one_member_suppresses_only_that_members_receipt(is_unblocked: bool) -> None:
+    store = MessageStore(*((each, "phone") for each in ("ada", "bob", "cy", "dan")))
+    store.create_group("ada", "bob", "cy", "dan")
+    store.block("bob", "cy", groups=True)
+    revisions = []
+    for sender_id in ("ada", "cy", "dan", "cy", "ada"):
+        store.send(sender_id=sender_id, group_id="g", keep_history=True)
+        revisions.append(store.machine.revision)
+    if is_unblocked:
+        store.do("unblock_user", contact_pb2.UnblockUserRequest(user_id="bob", blocked_id="cy"))
+
+    def receipts() -> list[int]:
+        queued = [store.live(each) for each in ("ada", "cy", "dan")]
+        return [max(each.message.event.read.through_revision for each in queue) for queue in queued]
+
+    mark_read(store, "bob", revisions[0], group_id="g")
+    assert receipts() == [revisions[0], 0, 0]
+    mark_read(store, "bob", revisions[4], group_id="g")
+    assert receipts() == [revisions[4], 0, revisions[4]]
+
+
+def test_the_next_owner_of_an_id_gets_receipts_only_for_their_own_messages() -> None:
+    store = MessageStore()
+    store.send(keep_history=True)
+    store.do("erase_user", admin_pb2.EraseUserRequest(user_id="ada"))
+    store.register("ada", "phone")
+    mark_read(store, "bob", store.machine.revision, peer_id="ada")
+    assert store.live("ada") == []
+    store.send(keep_history=True)
+    mark_read(store, "bob", store.machine.revision, peer_id="ada")
+    assert len(store.live("ada")) == 1
