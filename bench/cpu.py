@@ -163,7 +163,7 @@ class Node:
         """Registers the sender, who then has a history too, and gives each mailbox a push token."""
         self.set_up(user_data={"register_device": {"user_id": "sender", "device_id": DEVICE}})
         for user_id in self.users:
-            token = {"user_id": user_id, "device_id": DEVICE, "token": {"token": "t" * 64}}
+            token = {"user_id": user_id, "device_id": DEVICE, "token": {"token": user_id.ljust(64, "t")}}
             self.set_up(user_data={"set_push_token": token})
         self.flush("setup")
 

@@ -55,7 +55,7 @@ def _messenger_nodes(directory: Path) -> Iterator[Nodes]:
 async def _enable_push(endpoints: str) -> None:
     async with Client(endpoints, timeout_s=30) as client:
         await kvraft_cluster.register(client, [SENDER])  # a registered sender has a history too
-        await asyncio.gather(*(client.push.set_token(user, DEVICE, "t" * 64) for user in _USERS))
+        await asyncio.gather(*(client.push.set_token(user, DEVICE, user.ljust(64, "t")) for user in _USERS))
 
 
 @contextlib.contextmanager

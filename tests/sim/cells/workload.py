@@ -54,7 +54,7 @@ class Workload:
         for user_id, device_id in DEVICES:
             device = {"user_id": user_id, "device_id": device_id}
             steps.append({"register_device": device})
-            steps.append({"set_push_token": device | {"token": {"token": "first"}}})
+            steps.append({"set_push_token": device | {"token": {"token": user_id + device_id}}})
             steps.append(self._upload(device))
         group = {"group_id": TEAM, "membership_events": self._chance.random() < 0.6}
         steps.append({"create_group": {"group": group, "owner_id": USERS[0], "member_ids": USERS[1:]}})
