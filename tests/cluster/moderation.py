@@ -28,7 +28,7 @@ class Caller:
         assert outcome.verdict == OK, outcome
         return outcome.result
 
-    def sees(self, expected: list[bytes], **conversation: str) -> None:
+    def sees(self, expected: list[bytes], **conversation: Any) -> None:
         """Waits for these payloads in the history, newest first. A deleted message has none."""
 
         def payloads() -> list[bytes]:
@@ -102,7 +102,7 @@ def _restrict_to_admins(owner: Caller, member: Caller, group_id: str) -> None:
 
 
 def _mute_and_clear(member: Caller, spammer: Caller) -> None:
-    chat = {"user_id": member.id, "peer_id": spammer.id}
+    chat: dict[str, Any] = {"user_id": member.id, "peer_id": spammer.id}
     spammer.does(text(member.id, "offer"))
     member.sees([b"offer"], peer_id=spammer.id)
     muted = message_pb2.ConversationSettings(mute_until={"seconds": int(time.time()) + 3_600})
