@@ -19,7 +19,7 @@ class AuthRow(_message.Message):
     def __init__(self, enabled: _Optional[bool] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class RevocationRow(_message.Message):
-    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices", "suspension_end_ms", "suspension_change_ms", "keep_until_ms", "erase_time_ms", "erase_revision")
+    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices", "suspension_end_ms", "suspension_change_ms", "keep_until_ms", "erase_time_ms", "erase_revision", "reuse_time_ms")
     class Device(_message.Message):
         __slots__ = ("digest", "time_ms")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,7 @@ class RevocationRow(_message.Message):
     KEEP_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     ERASE_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     ERASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    REUSE_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     write_time_ms: int
     user_time_ms: int
@@ -45,7 +46,8 @@ class RevocationRow(_message.Message):
     keep_until_ms: int
     erase_time_ms: int
     erase_revision: int
-    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., erase_time_ms: _Optional[int] = ..., erase_revision: _Optional[int] = ...) -> None: ...
+    reuse_time_ms: int
+    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., erase_time_ms: _Optional[int] = ..., erase_revision: _Optional[int] = ..., reuse_time_ms: _Optional[int] = ...) -> None: ...
 
 class UserRow(_message.Message):
     __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups", "settings")

@@ -131,7 +131,10 @@ def _check_history(merged: Rows, mail: Mail) -> None:
             for each in map(conversations.shown, entries)
         ]
         sent = ((mail.sent[name], name) for name in mail.history[user_id, other])
-        expected = sorted((each.revision, name, each.payload) for each, name in sent)
+        payloads = {name: payload for _, name, payload in found}
+        expected = sorted(
+            (each.revision, name, each.shown(user_id, payloads.get(name))) for each, name in sent
+        )
         if found != expected:
             raise Violation(f"4: the history of {user_id} with {other} is {found}, not {expected}")
 
@@ -145,7 +148,7 @@ def _check_queues(world: World, mail: Mail) -> None:
             if entry.expire_ms < cell.time_ms() - 2_000:
                 raise Violation(f"8: {message.message_id} has not expired in the queue of {device}")
             sent = mail.sent.get(message.message_id)
-            if not sent or device[0] not in sent.followers:
+            if not sent or device[0] not in sent.followers or message.message_id in mail.repeated:
                 continue
             is_unchanged = sent.payload == message.message_id[1:].encode()  # it may be a device's own
             if not is_unchanged and sent.payload != message.payload:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
@@ -62,6 +62,13 @@ class Sent:
     group_id: str
     followers: set[str]
     """The users whom an edit reaches: not those who have left the group since."""
+    earlier: list[bytes] = field(default_factory=list)
+    """The payloads before edits, which the others may keep."""
+
+    def shown(self, user_id: str, found: bytes | None) -> bytes | None:
+        """Returns the payload that a user's history must show, given the one that it does."""
+        is_kept = self.payload is not None and user_id not in self.followers and found in self.earlier
+        return found if is_kept else self.payload
 
 
 class Mail:
@@ -84,13 +91,17 @@ class Mail:
         """By device and message or receipt."""
         self._arrivals = defaultdict(list)
         """Message IDs by device and the user or group that they were sent to."""
-        self._scheduled = set()
+        self._scheduled = {}
+        """The sender of each scheduled message."""
+        self._erased, self._reused = set(), set()
+        self.repeated = set()
+        """The messages that were retried after their sender's ID was reused, and so accepted again."""
         self._live = {}
 
     # --- clients ---
 
     def returned(self, part: Command, answer: Answer) -> None:
-        name = _name(part)
+        name = None if self._is_repeated(part) else _name(part)
         if name and (essence := _essence(part, answer)) and essence != self._results.get(name):
             raise Violation(f"5: {part} returned {answer}, which is not its first result")
 
@@ -98,6 +109,9 @@ class Mail:
         """Notes that every attempt of a command was reported as not applied."""
         if name := _name(part):
             self._refused.add(name)
+
+    def _is_repeated(self, part: Command) -> bool:
+        return part.user_data.send_message.message.message_id in self.repeated
 
     # --- entries ---
 
@@ -131,7 +145,9 @@ class Mail:
             self._arrivals[device, message.group_id or message.user_id].append(message.message_id)
         for name in names:
             self._queued[device, name] += 1
-            if self._queued[device, name] > 1:
+            if self._queued[device, name] > 1 and message.sender_id in self._reused and name in self.sent:
+                self.repeated.add(name)
+            elif self._queued[device, name] > 1 and name[0] not in self.repeated:
                 raise Violation(f"4: {device} got {name} twice")
 
     def _remove(self, device: tuple[str, str], message: message_pb2.Message) -> None:
@@ -152,7 +168,10 @@ class Mail:
                 continue
             is_new = name not in self._results
             if self._results.setdefault(name, essence) != essence:
-                raise Violation(f"5: {part} was applied again, with {each}")
+                message = part.user_data.send_message.message
+                if message.sender_id not in self._reused:
+                    raise Violation(f"5: {part} was applied again, with {each}")
+                self.repeated.add(message.message_id)
             if is_new and not is_failed and (kind := part.user_data.WhichOneof("command")):
                 self._world.events[kind] += 1
                 getattr(self, f"_{kind}", lambda *_: None)(request_of(part), each.result)
@@ -169,7 +188,7 @@ class Mail:
             len(self.sent), result.revision, message.payload, message.group_id, set(STEADY)
         )
         if request.HasField("deliver_time"):
-            self._scheduled.add(name)
+            self._scheduled[name] = sender_id
         sending = sender_id, message.sender_device_id
         if message.group_id:
             self._owe(name, self._members[message.group_id], sending)
@@ -182,13 +201,21 @@ class Mail:
         for view in views if request.keep_history else ():
             self.history[view].append(name)
 
-    def _erase_user(self, _, result) -> None:
+    def _register_device(self, request, _) -> None:
+        self._reused |= self._erased & {request.user_id}
+
+    _connect_device = _register_device
+
+    def _erase_user(self, request, result) -> None:
+        self._erased.add(request.user_id)
         machine = self._cell.leader.machine
         if result.response.existed and machine.shards:
             self.last_erase_ms = max(self.last_erase_ms, machine.clock_ms)
 
     def _edit_message(self, request, _) -> None:
-        self.sent[request.message_id].payload = request.payload
+        sent = self.sent[request.message_id]
+        sent.earlier.append(sent.payload)
+        sent.payload = request.payload
 
     def _delete_message(self, request, _) -> None:
         self.sent[request.message_id].payload = None
@@ -216,14 +243,21 @@ class Mail:
                     raise Violation(f"5: prekey {name} was given out twice")
                 self._taken_prekeys.add(name)
 
+    def _may_be_cancelled(self, name: object, user_id: str) -> bool:
+        """A scheduled message is dropped if its sender was erased or the recipient left the group."""
+        sender_id = self._scheduled.get(name)
+        return bool(sender_id) and (sender_id in self._erased or user_id not in self.sent[name].followers)
+
     def check_at_rest(self) -> None:
         if applied := self._refused.intersection(self._results):
             raise Violation(f"5: {min(applied)!r} was applied, but reported as not applied")
         for device, name in (*self._owed, *self._queued):
             owed, queued = self._owed[device, name], self._queued[device, name]
+            if name in self.repeated or (not queued and self._may_be_cancelled(name, device[0])):
+                continue
             if device[0] in STEADY and owed != queued and (isinstance(name, str) or not self._drops_receipts):
                 raise Violation(f"4: {device} got {name} {queued} times instead of {owed}")
         for (device, destination), arrived in self._arrivals.items():
-            names = [each for each in arrived if each not in self._scheduled]
+            names = [each for each in arrived if each not in self._scheduled and each not in self.repeated]
             if names != sorted(names, key=lambda each: self.sent[each].number):
                 raise Violation(f"6: {device} got the messages to {destination} in the order {names}")

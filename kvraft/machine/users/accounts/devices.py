@@ -27,6 +27,7 @@ def register(
     user, previous = (row_pb2.UserRow(), None) if found is None else found
     if found is None:
         incarnations.begin(space, request.user_id)
+        revocations.record_registration(space, request.user_id)
     device = find_device(user, request.device_id)
     created = device is None
     if device is None:

@@ -83,6 +83,13 @@ def record_erasure(space: UserSpace, user_id: str) -> None:
         _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
 
 
+def record_registration(space: UserSpace, user_id: str) -> None:
+    """Records that a new user has the ID of an erased one, if that is so."""
+    if (old := find(space.state, user_id)).erase_time_ms:
+        given = row_pb2.RevocationRow(reuse_time_ms=space.clock_ms)
+        _store(space, digest(user_id), _merged(space, old, given))
+
+
 def is_erased_since(state: StateReader, user_id: str, accept_ms: int, revision: int) -> bool:
     """Returns whether a user was erased after a message was accepted. Across cells, this is as exact as
     their clocks."""
@@ -181,6 +188,7 @@ def _merged(
     latest = given if given.suspension_change_ms > old.suspension_change_ms else old
     new.suspension_end_ms, new.suspension_change_ms = latest.suspension_end_ms, latest.suspension_change_ms
     new.keep_until_ms = max(old.keep_until_ms, given.keep_until_ms)
+    new.reuse_time_ms = max(old.reuse_time_ms, given.reuse_time_ms)
     new.erase_time_ms, new.erase_revision = max(_erasure(old), _erasure(given))
     for time_ms, name in devices[-DEVICES_MAX:]:
         new.devices.add(digest=name, time_ms=time_ms)

@@ -2,7 +2,7 @@
 
 Records are grouped into daily generations by accept time. A current one is therefore in this generation or
 the previous one, and older generations are deleted in key order. A record identifies no user: its key is a
-digest, and its result omits user IDs. It is void once its sender or recipient has been erased.
+digest, and its result omits user IDs. The next owner of an ID does not inherit it.
 
 A scheduled message has a second record, by which it can be edited and deleted. That one is in the generation
 of its due time, and its key ends with the message's revision.
@@ -99,20 +99,22 @@ class SendRecord:
         result = _result_of(row)
         if space.clock_ms - result.accept_ms >= REMEMBERED_MS:
             return None
-        if space.level >= features.MESSAGE_LIFETIME and self._is_void(result):
+        if space.level >= features.MESSAGE_LIFETIME and self._is_void(result, row):
             self._previous = space.get(self._row_key)
             return None
         return result.again() if row.startswith(self._fingerprint) else Failed(Reason.MESSAGE_ID_REUSED)
 
-    def _is_void(self, result: SendResult) -> bool:
-        """Returns whether the sender or the destination has been replaced by another with the same ID."""
-        state, message, accept_ms = self._space.state, self._message, result.accept_ms
-        if revocations.is_erased_since(state, message.sender_id, accept_ms, result.revision):
-            return True
-        if message.group_id:
-            return is_for_earlier_group(state, message.group_id, accept_ms)
-        is_erased = revocations.is_erased_since(state, message.user_id, accept_ms, result.revision)
-        return is_erased and state.get(keys.user_key(message.user_id)) is not None
+    def _is_void(self, result: SendResult, row: bytes) -> bool:
+        """Returns whether a record belongs to an earlier owner of the sender's or the destination's ID."""
+        state, message, accepted = self._space.state, self._message, (result.accept_ms, result.revision)
+        is_other = not row.startswith(self._fingerprint)
+        if revocations.is_erased_since(state, message.user_id, *accepted) or is_for_earlier_group(
+            state, message.group_id, result.accept_ms
+        ):
+            return is_other  # a retry must not reach the new owner
+        if not revocations.is_erased_since(state, message.sender_id, *accepted):
+            return False
+        return is_other or revocations.find(state, message.sender_id).reuse_time_ms >= result.accept_ms
 
     def _migrated_row(self, migrated_ms: int) -> bytes | None:
         """Returns the row under the key of data format 2: a migration cannot recompute a hash."""

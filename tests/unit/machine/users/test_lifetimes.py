@@ -255,7 +255,16 @@ def test_the_next_owner_of_an_id_hears_nothing_of_messages_to_the_previous_one(s
     reuse(store, "bob")
     edit(store, b"PIN")
     delete(store)
+    assert store.send("m").duplicate
     assert store.live() == []
+    assert not store.send("m", payload=b"welcome").duplicate
+
+
+def test_a_retry_is_deduplicated_until_the_senders_id_is_reused(store) -> None:
+    store.send("m")
+    erase(store, "ada")
+    assert store.send("m").duplicate
+    store.register("ada", "phone")
     assert not store.send("m").duplicate
 
 
@@ -267,7 +276,7 @@ def test_a_new_group_inherits_no_messages(store) -> None:
     store.pass_time(1)
     store.create_group("ada", "bob")
     assert edit(store, **GROUP) is delete(store, **GROUP) is Reason.MESSAGE_NOT_FOUND
-    assert not store.send("m", **GROUP).duplicate
+    assert not store.send("m", payload=b"welcome", **GROUP).duplicate
 
 
 # --- scheduled messages ---
