@@ -519,21 +519,23 @@ class Model:
             outcome = self._issue(peer, step.user).given(partial(peer.accepts, step.user, step.to))
             is_listed = outcome.given(lambda: {step.user in peer.views})
             peer.markers[step.user].set(is_listed, step.message)
+            if self.level >= features.MESSAGE_LIFETIME:  # not those of an earlier owner of the ID
+                read = [each for each in read if each.counts and self.messages[each.name].sender is peer]
             if any(each.counts and not each.is_trimmed for each in read):
                 yield peer, outcome
 
     def _share_with_group(self, step: steps.MarkRead, read: list[Entry]) -> Iterator[tuple]:
         group, reader = self.groups[step.to], self._author
         shown = reader.views[step.to].shown
-        gaps = (
+        gaps = {
             each.index
             for name, each in group.log.entries.items()
             if name not in shown or not shown[name].is_certain
-        )
-        last_gap = max(gaps, default=-1)
+        }
+        first_certain = 0 if self.level >= features.RECEIPTS_ACROSS_GAPS else max(gaps, default=-1) + 1
 
         def is_notified(account: Account) -> set[bool]:
-            """The receipt is optional for a message before a gap in the reader's view, and for one of an
+            """The receipt is optional for a message that the reader may have missed, and for one of an
             earlier membership."""
             own = [
                 each for each in read if each.sender == account.user and each.counts and not each.is_trimmed
@@ -541,7 +543,7 @@ class Model:
             if not own or account not in group.members or reader not in group.members:
                 return {False}
             is_current = self._is_still_member(self.messages[own[-1].name], account)
-            return {True, is_current and own[-1].index > last_gap}
+            return {True, is_current and own[-1].index not in gaps and own[-1].index >= first_certain}
 
         stored = self.effects.issue(group, step.user).given(lambda: {reader in group.members})
         group.markers[step.user].set(stored, step.message)
