@@ -3,6 +3,7 @@
 A source, which is a sender or a group, may use `Quotas.queue_share_percent` of the room that all others
 leave. Each further source that floods gets less, and one with nothing waiting gets through while there is
 any room. A group message counts against both its sender and its group, so creating groups gains nothing.
+Its sender gets only half a share, which leaves the rest of the group's to the other members.
 
 Counting costs a row per message, so it begins only once a queue has a backlog. Each counted entry names its
 sources, and each source has a row with its number of messages and bytes.
@@ -54,11 +55,12 @@ def have_room(  # noqa: PLR0917
     """Returns whether each source stays within its share with `growth`, in messages and bytes."""
     free_messages = queues.MESSAGES_MAX - queue.live - queue.scheduled
     free_bytes = queues.BYTES_MAX - queue.live_bytes - queue.scheduled_bytes
-    for source in split(sources):
+    wholes = (200, 100) if len(sources) > _SOURCE_BYTES else (100,)
+    for source, whole in zip(split(sources), wholes, strict=False):
         messages, size_bytes = decode(state.get(keys.share_key(queue_key, source)))
         if messages and (
-            100 * (messages + growth[0]) > percent * (free_messages + messages)
-            or 100 * (size_bytes + growth[1]) > percent * (free_bytes + size_bytes)
+            whole * (messages + growth[0]) > percent * (free_messages + messages)
+            or whole * (size_bytes + growth[1]) > percent * (free_bytes + size_bytes)
         ):
             return False
     return True

@@ -147,3 +147,11 @@ def test_requests_for_many_conversations_merge(store, monkeypatch) -> None:
     requests = requests_to_synchronize(store)
     assert len(requests) == 101
     assert requests[-1] == ("", first + 100)
+
+
+def test_a_member_who_floods_a_group_leaves_room_for_the_others(store) -> None:
+    store.create_group("ada", "bob", "eve")
+    for _ in range(queues.MESSAGES_MAX):
+        store.send(sender_id="eve", group_id="g")
+    store.send("friend", group_id="g")
+    assert store.ids()[-1] == "friend"
