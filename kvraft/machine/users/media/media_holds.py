@@ -7,7 +7,6 @@ the copy has gone, the hold lasts one more interval, in which the device can dow
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaHoldRow
@@ -17,7 +16,7 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.media import media_rows
-from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues import missed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 
 FIRST_CHECK_MS, CHECK_MS_MAX = 10_000, 4 * 60 * 60 * 1_000
@@ -33,19 +32,27 @@ def _probe(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
     for user_id in user_ids:
         row_key = media_rows.hold_key(user_id, body.message)
         hold = MediaHoldRow(revision=body.revision, accept_ms=body.accept_ms, interval_ms=FIRST_CHECK_MS)
-        if space.get(row_key) is None and _is_queued(space, user_id, body.message, hold):
+        if space.get(row_key) is None and _is_queued(space, user_id, body.message, hold, is_first=True):
             _put(space, row_key, hold)
         else:
             released.append(user_id)
     _release(space, released, body.message, body.revision)
 
 
-def _is_queued(space: UserSpace, user_id: str, message: bytes, hold: MediaHoldRow) -> bool:
-    """Errs on the side of True while a long queue has not advanced past the time of the message."""
+def _is_queued(space: UserSpace, user_id: str, message: bytes, hold: MediaHoldRow, *, is_first: bool) -> bool:
+    """Errs on the side of True while a long queue has not advanced past the time of the message.
+    `synchronize` events never expire, so every check but the first, which must be cheap, looks past them."""
     for device in devices_of(space.state, user_id):
         rows = space.state.scan(*keys.entry_range(keys.queue_key(*device), 0))
-        entries = [EntryRow.decode(row) for _, row in islice(rows, _ENTRIES_MAX)]
-        space.looked_at += 1 + len(entries)
+        entries: list[EntryRow] = []
+        space.looked_at += 1
+        for _, row in rows:
+            space.looked_at += 1
+            entry = EntryRow.decode(row)
+            if is_first or not missed.is_request(entry):
+                entries.append(entry)
+            if len(entries) == _ENTRIES_MAX:
+                break
         for entry in entries:
             if len(entries) == _ENTRIES_MAX and entry.accept_ms <= hold.accept_ms + _REORDERING_MS:
                 return True
@@ -79,7 +86,7 @@ def _check(space: UserSpace, row_key: bytes) -> None:
         space.delete(row_key, previous)
         _release(space, [user_id], message, hold.revision)
         return
-    if _is_queued(space, user_id, message, hold):
+    if _is_queued(space, user_id, message, hold, is_first=False):
         hold.interval_ms = min(2 * hold.interval_ms, CHECK_MS_MAX)
     else:
         hold.is_delivered = True

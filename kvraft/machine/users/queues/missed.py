@@ -33,6 +33,11 @@ def unaffected_revision(message: Message, revision: int) -> int:
     return (message.event.edited.revision or message.event.deleted.revision or revision) - 1
 
 
+def is_request(entry: EntryRow) -> bool:
+    """Returns whether a queued entry is a `synchronize` event."""
+    return entry.sources == _SOURCE
+
+
 def new_entry(
     space: UserSpace, queue_key: bytes, user_id: str, conversation: Conversation, after_revision: int
 ) -> EntryRow:

@@ -276,3 +276,20 @@ def test_a_file_keeps_its_name(store: Store) -> None:
     name = store.reserve("named", file_name="résumé.pdf")
     committed = store.step(media_pb2.UpdateUploadCommand.STEP_COMMIT, name, "named", timeout_ms=DAY_MS)
     assert committed.media.file_name == "résumé.pdf"
+
+
+def test_requests_to_synchronize_do_not_keep_a_file(store: Store) -> None:
+    for number in range(40):
+        store.send(sender_id=f"stranger-{number}", keep_history=True)
+    store.wait(31 * DAY_MS)
+    assert sum(each.message.event.HasField("synchronize") for each in store.live()) == 40
+    store.upload()  # the first has expired
+    for user_id in ("ada", "bob"):
+        store.retain(user_id, max_age={"seconds": 2})
+    store.send(media=REF, keep_history=True)
+    for _ in range(29):
+        store.wait(DAY_MS)
+    assert store.readers() == {"ada", "bob"}
+    for _ in range(3):
+        store.wait(DAY_MS)
+    assert store.readers() == set()
