@@ -198,6 +198,10 @@ def _merged(
 
 def _store(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
     space.touched.cells, space.touched.revocations = space.shards is not None, True
+    return _write(space, user, new)
+
+
+def _write(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
     previous, row = space.get(keys.REVOCATION + user), new.SerializeToString(deterministic=True)
     if previous is not None:
         space.delete(_index_key(row_pb2.RevocationRow.FromString(previous).write_time_ms, user), keys.NO_ROW)
@@ -224,7 +228,7 @@ def sweep(space: UserSpace) -> None:
         stored = space.get(keys.REVOCATION + user)
         if (kept := row_pb2.RevocationRow.FromString(stored or b"")).keep_until_ms > space.clock_ms:
             kept.write_time_ms = space.clock_ms
-            _store(space, user, kept)
+            _write(space, user, kept)
             continue
         space.delete(index_key, row)
         if stored is not None:

@@ -93,3 +93,13 @@ def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
     assert due.exists(store.state, store.now_ms)
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     assert not store.records()
+
+
+def test_keeping_the_record_of_an_erasure_makes_no_call_authenticate_again() -> None:
+    store = Store()
+    store.run(erase_user=USER)
+    store.now_ms += revocations.RETENTION_MS + 1
+    store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
+    assert store.records()
+    assert not due.exists(store.state, store.now_ms)
+    assert not store.machine.touched.revocations
