@@ -143,6 +143,9 @@ const SessionExpired Reason = "SESSION_EXPIRED"
 // SessionRevoked: the user was logged out.
 const SessionRevoked Reason = "SESSION_REVOKED"
 
+// UserSuspended: the user is suspended.
+const UserSuspended Reason = "USER_SUSPENDED"
+
 // IdentityKeyMissing: the device has no identity key yet.
 const IdentityKeyMissing Reason = "IDENTITY_KEY_MISSING"
 
@@ -160,6 +163,9 @@ const TooManyContacts Reason = "TOO_MANY_CONTACTS"
 
 // TooManyBlocked: the user would have blocked more than 10,000 others.
 const TooManyBlocked Reason = "TOO_MANY_BLOCKED"
+
+// TooManySettings: the user would have settings for more than 10,000 conversations.
+const TooManySettings Reason = "TOO_MANY_SETTINGS"
 
 // ResyncRequired: deletions since that revision are no longer retained.
 const ResyncRequired Reason = "RESYNC_REQUIRED"
@@ -263,13 +269,13 @@ const NoAdmin Reason = "NO_ADMIN"
 // MessageIdReused: the sender used this ID for another message to the same destination within 24 hours.
 const MessageIdReused Reason = "MESSAGE_ID_REUSED"
 
-// QueueFull: all recipient queues are full (10,000 messages or 64 MiB each).
+// QueueFull: all recipient queues are full (10,000 messages or 64 MiB each), or the sender or group has used up its share of them.
 const QueueFull Reason = "QUEUE_FULL"
 
 // SeqNotGiven: the acknowledged sequence number has not been assigned yet.
 const SeqNotGiven Reason = "SEQ_NOT_GIVEN"
 
-// TimeNotAhead: by the cluster's clock, the message has already expired or a timestamp is more than 366 days ahead.
+// TimeNotAhead: by the cluster's clock, an expiry or end time has passed, or a message's time is more than 366 days ahead.
 const TimeNotAhead Reason = "TIME_NOT_AHEAD"
 
 // MessageNotFound: the sender has no such message in this conversation.
@@ -280,6 +286,12 @@ const DeviceListStale Reason = "DEVICE_LIST_STALE"
 
 // ConversationNotFound: the user has no history in this conversation.
 const ConversationNotFound Reason = "CONVERSATION_NOT_FOUND"
+
+// SubscriptionNotFound: the subscription does not exist.
+const SubscriptionNotFound Reason = "SUBSCRIPTION_NOT_FOUND"
+
+// TooManySubscriptions: the limit of 8 subscriptions is reached.
+const TooManySubscriptions Reason = "TOO_MANY_SUBSCRIPTIONS"
 
 // ShardMoved: another cell owns the data.
 const ShardMoved Reason = "SHARD_MOVED"
