@@ -129,8 +129,9 @@ def _check_history(merged: Rows, mail: Mail) -> None:
         found = [
             (each.revision, each.message.message_id, None if each.deleted else each.message.payload)
             for each in map(conversations.shown, entries)
+            if each.message.message_id not in mail.repeated
         ]
-        sent = ((mail.sent[name], name) for name in mail.history[user_id, other])
+        sent = ((mail.sent[name], name) for name in mail.history[user_id, other] if name not in mail.repeated)
         payloads = {name: payload for _, name, payload in found}
         expected = sorted(
             (each.revision, name, each.shown(user_id, payloads.get(name))) for each, name in sent
