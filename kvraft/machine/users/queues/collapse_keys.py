@@ -45,7 +45,7 @@ def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> list[tuple[
         return older
     if len(key) > _SUFFIX_BYTES:
         found = find(space, queue_key, key[:-_SUFFIX_BYTES])
-        if found and key.endswith(_sender_suffix(space, EntryRow.decode(found[1]))):
+        if found and _is_senders(space, key, EntryRow.decode(found[1])):
             older.append(found)
     elif found := find(space, queue_key, key + _sender_suffix(space, entry)):
         older.append(found)
@@ -61,6 +61,13 @@ def find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | No
     encoded = space.get(keys.entry_key(queue_key, seq))
     assert encoded is not None, f"a collapse key names message {seq}, which is missing"
     return seq, encoded
+
+
+def _is_senders(space: UserSpace, key: str, entry: EntryRow) -> bool:
+    """Returns whether the owner of a private key sent an entry. An event only names them as its sender."""
+    message = queues.message_of(space.state, entry)
+    is_event = message.HasField("event") and space.level >= features.FAIR_SHARES
+    return not is_event and key.endswith(_suffix(message.sender_id))
 
 
 def _sender_suffix(space: UserSpace, entry: EntryRow) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvraft.api.reasons import Reason
+from kvraft.machine.caller import END_USER
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.queues import queues
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2
@@ -155,3 +156,12 @@ def test_a_member_who_floods_a_group_leaves_room_for_the_others(store) -> None:
         store.send(sender_id="eve", group_id="g")
     store.send("friend", group_id="g")
     assert store.ids()[-1] == "friend"
+
+
+def test_an_end_users_collapse_key_cannot_remove_a_request(store, monkeypatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(queues, "MESSAGES_MAX", 0)
+        store.send(keep_history=True)
+    (request,) = store.live()
+    store.do("send_message", store.request(collapse_key=request.entry.collapse_key), by=f"{END_USER}ada")
+    assert len(requests_to_synchronize(store)) == 1
