@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from kvraft.api.limits import AHEAD_MS_MAX
-from kvraft.machine import features
+from kvraft.machine import features, work
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import effects, keys, timers
 from kvraft.machine.users.core.effects import Effect
@@ -26,6 +27,7 @@ KEPT_MS = AHEAD_MS_MAX
 """The longest TTL."""
 MEMBERSHIPS_MAX = 16
 """Per group and user. Beyond it, the two oldest are merged."""
+_REMOVED_AT_ONCE = 250
 _PAIR = struct.Struct(">QQ")
 
 
@@ -68,14 +70,23 @@ def remove_from_group(space: UserSpace, group_id: str, user_id: str, join_revisi
     )
 
 
-def remove_all(space: UserSpace, group_id: str) -> None:
-    """Forgets the former members of a deleted group."""
+def removal_work(state: StateReader, group_id: str) -> int:
+    """Returns the work to announce before `remove_all` (`registry.Steps`)."""
     prefix = _group_key(group_id)
-    rows = list(space.state.scan(prefix, prefix_end(prefix)))
-    for row in rows:
-        space.delete(*row)
-    user_ids = [keys.last_part(row_key, prefix) for row_key, _ in rows]
-    effects.send(space, group_id, user_ids, Effect(space, "group_deleted", group_id))
+    has_many = any(islice(state.scan(prefix, prefix_end(prefix)), _REMOVED_AT_ONCE, None))
+    return work.ENDLESS if has_many else 0
+
+
+def remove_all(space: UserSpace, group_id: str) -> Iterator[int]:
+    """Forgets the former members of a deleted group, in steps."""
+    start = prefix = _group_key(group_id)
+    while rows := list(islice(space.state.scan(start, prefix_end(prefix)), _REMOVED_AT_ONCE)):
+        for row in rows:
+            space.delete(*row)
+        user_ids = [keys.last_part(row_key, prefix) for row_key, _ in rows]
+        effects.send(space, group_id, user_ids, Effect(space, "group_deleted", group_id))
+        start = rows[-1][0]
+        yield 0
 
 
 @effects.handler("group_deleted")
