@@ -6,6 +6,7 @@ from itertools import islice
 
 from kvraft.api.limits import CHANGE_EVENTS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine import work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.changes import change_rows, contents, subscriptions
 from kvraft.machine.users.changes.change_rows import (
@@ -42,7 +43,7 @@ def lease(space: UserSpace, request: message_pb2.LeaseChangesCommand) -> Steps:
     yield events_left * PLAIN_WORK if head_keys else 0
     result = message_pb2.LeaseChangesResult()
     for head_key in head_keys:
-        if events_left <= 0 or bytes_left <= 0:
+        if events_left <= 0 or bytes_left <= 0 or space.work > work.COMMAND_WORK_MAX:
             break
         partition = Partition(space, head_key)
         head = partition.head
@@ -69,17 +70,15 @@ def _fill(
     head, (events_max, bytes_max), size_bytes = partition.head, limits, 0
     if head.lost():
         batch.events.add(kind=CHANGE_KIND_GAP, lost_events=head.lost()).time.FromMilliseconds(head.gap_ms)
-    head.leased_through, erasures = head.first - 1, partition.erasures()
+    head.leased_through = head.first - 1
+    erased = {user_id: left.last for _, user_id, left in partition.erasures()}
     for _, row in islice(partition.entries(head.first, head.last), events_max - len(batch.events)):
         if size_bytes >= bytes_max:
             break
         size_bytes += len(row)
         space.looked_at += 1
         head.leased_through += 1
-        entry = change_rows.decode_entry(row)
-        for _, user_id, left in erasures:
-            if head.leased_through <= left.last:
-                entry = contents.without_user(entry, user_id)
+        entry = contents.without_erased(change_rows.decode_entry(row), head.leased_through, erased)
         _add_event(space, batch, entry if include_payloads else contents.without_payload(entry))
     return size_bytes
 

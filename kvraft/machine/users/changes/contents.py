@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from kvraft.machine.users.changes.change_rows import CONTENT_REMOVED, HAS_CONTENT, REDACTED, Entry
@@ -28,6 +29,23 @@ def without_content(entry: Entry) -> Entry:
     message = message_pb2.Message.FromString(entry.body)
     _clear_content(message)
     return _with(entry, message, CONTENT_REMOVED)
+
+
+def _named_users(entry: Entry) -> list[str]:
+    """Returns the IDs that `without_user` would remove, and possibly empty ones."""
+    if entry.kind in _WITHOUT_MESSAGE:
+        return []
+    message = message_pb2.Message.FromString(entry.body)
+    membership, moderator_id = message.event.membership, message.event.deleted.moderator_id
+    return [message.sender_id, message.user_id, *membership.user_ids, membership.new_owner_id, moderator_id]
+
+
+def without_erased(entry: Entry, seq: int, erased: Mapping[str, int]) -> Entry:
+    """Returns an entry without the users whose erasure covers it. `erased` has the last entry of each."""
+    for user_id in _named_users(entry) if erased else ():
+        if seq <= erased.get(user_id, 0):
+            entry = without_user(entry, user_id)
+    return entry
 
 
 def without_user(entry: Entry, user_id: str) -> Entry:

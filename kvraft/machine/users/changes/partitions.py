@@ -33,10 +33,13 @@ from kvraft.machine.users.changes.change_rows import (
 from kvraft.machine.users.changes.subscriptions import Subscription
 from kvraft.machine.users.core import keys, rewrites, timers
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.v1.message_pb2 import CHANGE_KIND_EDIT
 
 CHECK_MS = 60_000
 """A timer fires at least this often, because its subscription may have been changed or deleted."""
 ENTRIES_AT_ONCE = 200
+_ERASURES_AT_ONCE = 200
+EDITS_WITH_CONTENT_MAX = 50
 
 
 class Partition:
@@ -125,9 +128,7 @@ class Partition:
     def with_content_of(self, message_revision: int) -> list[tuple[bytes, Entry]]:
         """Returns the entries with content of the messages that have this revision. Two cells may each have
         accepted one."""
-        head, prefix = self.head, change_rows.by_message_prefix(self.key, message_revision)
-        indexed = [keys.seq_of_row(key) for key, _ in self._space.state.scan(prefix, prefix_end(prefix))]
-        stored = range(head.first, head.last + 1)
+        stored, indexed = range(self.head.first, self.head.last + 1), self._indexed(message_revision)
         at = bisect_left(stored, message_revision, key=self._append_revision)
         rows = [self._row(seq) for seq in dict.fromkeys((*stored[at : at + 1], *indexed))]
         found = [(row_key, decode_entry(row)) for row_key, row in rows]
@@ -137,6 +138,15 @@ class Partition:
             if entry.flags & change_rows.HAS_CONTENT and entry.message_revision == message_revision
         ]
 
+    def limit_edits(self, message_revision: int) -> None:
+        """Removes the content of a message's oldest edit if it has too many: a deletion rewrites them all."""
+        indexed = self._indexed(message_revision)
+        for seq in indexed if len(indexed) > EDITS_WITH_CONTENT_MAX else ():
+            row_key, row = self._row(seq)
+            if (entry := decode_entry(row)).kind == CHANGE_KIND_EDIT:
+                self.rewrite(row_key, contents.without_content(entry))
+                return
+
     def rewrite(self, row_key: bytes, entry: Entry) -> None:
         """Replaces a stored entry with a copy that has no content."""
         previous, row = self._space.get(row_key), entry.encode()
@@ -145,26 +155,33 @@ class Partition:
         self._space.put(row_key, row, previous)
         self.head.size_bytes += len(row) - len(previous)
 
-    def erasures(self) -> list[tuple[bytes, str, Erasure]]:
-        """Returns the row key, user and range of each unfinished erasure."""
-        rows = self._space.state.scan(*change_rows.erasure_range(self.key))
-        return [(row_key, *change_rows.decode_erasure(row_key, row)) for row_key, row in rows]
+    def erasures(self) -> Iterator[tuple[bytes, str, Erasure]]:
+        """Yields the row key, user and range of each unfinished erasure, oldest first."""
+        for row_key, row in self._space.state.scan(*change_rows.erasure_range(self.key)):
+            self._space.looked_at += 1
+            yield row_key, *change_rows.decode_erasure(row_key, row)
 
-    def erase(self, row_key: bytes, user_id: str, left: Erasure, entries_max: int) -> None:
-        """Removes a user from some entries of a range, and leaves the rest to the timer."""
-        space, first = self._space, max(left.first, self.head.first)
-        for key, row in list(self.entries(first, min(left.last, first + entries_max - 1))):
+    def erase(self, erasures: list[tuple[bytes, str, Erasure]], entries_max: int) -> None:
+        """Continues the first erasure with some entries, and leaves the rest to the timer. The others that
+        have reached these entries share the pass, so that many erasures do not read the backlog once each."""
+        space, oldest = self._space, erasures[0][2]
+        first = max(oldest.first, self.head.first)
+        end = first + entries_max
+        due = [each for each in erasures if first <= max(each[2].first, self.head.first) <= end]
+        erased = {user_id: left.last for _, user_id, left in due}
+        for key, row in list(self.entries(first, min(max(erased.values()), end - 1))):
             space.looked_at += 1 + work.of_row(row)
             entry = decode_entry(row)
-            if (redacted := contents.without_user(entry, user_id)) is not entry:
+            if (redacted := contents.without_erased(entry, keys.seq_of_row(key), erased)) is not entry:
                 self.rewrite(key, redacted)
-        previous = space.get(row_key)
-        if first + entries_max <= left.last:
-            space.put(row_key, Erasure(first + entries_max, left.last).encode(), previous)
-            self.wake_at(space.clock_ms)
-        elif previous is not None:
-            space.delete(row_key, previous)
-            rewrites.note(space)  # the files may have been rewritten since the erasure
+        for row_key, _, left in due:
+            previous = space.get(row_key)
+            if end <= left.last:
+                space.put(row_key, Erasure(end, left.last).encode(), previous)
+                self.wake_at(space.clock_ms)
+            elif previous is not None:
+                space.delete(row_key, previous)
+                rewrites.note(space)  # the files may have been rewritten since the erasure
 
     def wake_at(self, due_ms: int) -> None:
         """Makes the timer fire by this time."""
@@ -189,8 +206,8 @@ class Partition:
             self._totals.dropped = 0
             if head.count():
                 self.wake_at(space.clock_ms)
-        for row_key, user_id, left in islice(self.erasures(), 1):
-            self.erase(row_key, user_id, left, ENTRIES_AT_ONCE)
+        if erasures := list(islice(self.erasures(), _ERASURES_AT_ONCE)):
+            self.erase(erasures, ENTRIES_AT_ONCE)
             self.wake_at(space.clock_ms)
         if head.last > head.acknowledged:
             self.wake_at(space.clock_ms + CHECK_MS)
@@ -226,6 +243,12 @@ class Partition:
         row = self._space.get(row_key)
         assert row is not None, f"entry {row_key.hex()} is missing"
         return row_key, row
+
+    def _indexed(self, message_revision: int) -> list[int]:
+        prefix = change_rows.by_message_prefix(self.key, message_revision)
+        seqs = [keys.seq_of_row(key) for key, _ in self._space.state.scan(prefix, prefix_end(prefix))]
+        self._space.looked_at += len(seqs)
+        return seqs
 
     def _append_revision(self, seq: int) -> int:
         return decode_entry(self._row(seq)[1]).append_revision

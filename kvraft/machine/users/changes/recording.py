@@ -201,6 +201,8 @@ def _append(space: UserSpace, subscribed: Sequence[Subscription], owner_id: str,
             if is_wanted:
                 own = entry if subscription.include_payloads else contents.without_payload(entry)
                 partition.append(own, subscription)
+                if own.kind == CHANGE_KIND_EDIT:
+                    partition.limit_edits(own.message_revision)
             partition.close()
 
 
@@ -225,5 +227,6 @@ def _erase(space: UserSpace, _: object, effect: Effect) -> None:
             partition = Partition(space, key)
             entries = change_rows.Erasure(partition.head.first, partition.head.last)
             at_once = partitions.ENTRIES_AT_ONCE if space.looked_at < ERASURE_WORK_MAX else 0
-            partition.erase(change_rows.erasure_key(key, space.revision, user_id), user_id, entries, at_once)
+            row_key = change_rows.erasure_key(key, space.revision, user_id)
+            partition.erase([(row_key, user_id, entries)], at_once)
             partition.close()

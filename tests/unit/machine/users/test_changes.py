@@ -9,6 +9,7 @@ import pytest
 from kvraft.api.limits import SUBSCRIPTIONS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
+from kvraft.machine.users import due
 from kvraft.machine.users.changes import backlog, change_rows, partitions, subscriptions
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys, rewrites
@@ -312,6 +313,44 @@ def test_an_erasure_leaves_only_its_own_event(entries_at_once: int, monkeypatch:
     feed.register("carol", "phone")
     feed.send(payload=b"new owner", sender_id="carol", user_id="ada")
     assert [each.message.payload for each in feed.drain()] == [b"new owner"]
+
+
+def test_waiting_erasures_share_their_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(partitions, "ENTRIES_AT_ONCE", 4)
+    feed, users = Feed(), [f"gone{number}" for number in range(12)]
+    for user_id in users:
+        feed.register(user_id, "phone")
+    feed.create_group("ada", *users)
+    for user_id in users * 3:
+        feed.send(payload=b"private", sender_id=user_id, group_id="g")
+    for user_id in users:
+        feed.erase(user_id)
+    feed.register("gone0", "phone")
+    feed.do("add_group_members", group_pb2.AddGroupMembersRequest(group_id="g", user_ids=["gone0"]))
+    feed.send(payload=b"new owner", sender_id="gone0", group_id="g")
+    passes = 0
+    while due.exists(feed.state, feed.now_ms):
+        feed.pass_time()
+        passes += 1
+    assert passes < 2 * 50 / 4
+    assert b"private" not in feed.stored()
+    assert feed.stored().count(b"gone") == len(users) + 2  # the ERASURE events, and those of the new owner
+    assert [each.message.payload for each in feed.drain() if each.message.payload] == [b"new owner"]
+
+
+def test_a_deletion_rewrites_a_bounded_number_of_edits() -> None:
+    feed = Feed()
+    feed.send("1", payload=b"original")
+    texts = [b"edit %d" % number for number in range(60)]
+    for text in texts:
+        feed.change("1", text)
+    ((sent, *edits),) = (each.events for each in feed.lease())
+    assert sent.message.payload == b"original"
+    assert [each.message.payload for each in edits] == [b""] * 10 + texts[10:]
+    assert [each.content_removed for each in edits] == [True] * 10 + [False] * 50
+    feed.change("1")
+    assert b"edit" not in feed.stored()
+    assert feed.findings() == []
 
 
 def test_a_deleted_subscription_leaves_no_rows_and_nothing_to_its_namesake() -> None:
