@@ -23,12 +23,15 @@ LENGTHS = {
     **dict.fromkeys(("grants", "requests", "one_time", "GetPresenceRequest.user_ids"), 100),
     "updates": 500,
     "results": 256,
+    "AcknowledgeChangesRequest.results": 1_000,
     "device_payloads": 12,
     "roles": 20,
     "labels": 16,
     "peer_addresses": 16,
     "device_ids": 6,
+    "kinds": 6,
     "sets": 4,
+    "message_ids": 0,  # of `Message.receipt`, which is output only
 }
 """The API's limit for each repeated field. A new repeated field fails the test until it is listed."""
 SCALARS = {

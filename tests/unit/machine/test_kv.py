@@ -199,7 +199,7 @@ def test_what_is_no_command_changes_nothing_on_any_node() -> None:
 
 def test_what_a_newer_version_meant_stops_the_node() -> None:
     machine = Machine(PlainState())
-    newer = b"\xaa\x06\x00"  # a field of number 101
+    newer = b"\xaa\x7f\x00"  # a field of number 2,037
     for command in (newer, command_pb2.Command(user_data={}).SerializeToString()[:1] + b"\x03" + newer):
         message = command_pb2.CommandBatch(version=BATCH_VERSION)
         message.groups.add(origin_id=1, group_id=2, commands=[command])

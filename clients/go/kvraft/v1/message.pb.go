@@ -4266,7 +4266,7 @@ type RedriveDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the write, or the current revision if nothing changed.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Number of messages requeued. Each expires in 30 days.
+	// Number of messages requeued. Each keeps its expiration time.
 	Redriven uint32 `protobuf:"varint,2,opt,name=redriven,proto3" json:"redriven,omitempty"`
 	// Number of dead letters not requeued because the queue is full.
 	Left          uint32 `protobuf:"varint,3,opt,name=left,proto3" json:"left,omitempty"`

@@ -272,7 +272,7 @@ def test_a_client_that_asks_for_nothing_more_is_served_while_it_is_attached() ->
     with_world(scenario)
 
 
-def test_a_connection_that_breaks_counts_a_failed_delivery() -> None:
+def test_a_connection_that_breaks_ends_its_attachment_and_counts_no_failure() -> None:
     async def scenario(world: World) -> None:
         epoch = await world.device("phone")
         await world.send()
@@ -281,9 +281,10 @@ def test_a_connection_that_breaks_counts_a_failed_delivery() -> None:
         await receiving.events("attached", "delivery")
         receiving.call.cancel()
         request = message_pb2.GetQueueRequest(user_id="bob", device_id="phone")
-        while not (await world.messages.GetQueue(request)).queue.attempts:
-            pass  # the node notices when it does
-        assert world.node.deliveries.attachment_count == 0
+        while world.node.deliveries.attachment_count:
+            await world.messages.GetQueue(request)  # the node notices when it does
+        await world.send()  # a failure would have been proposed before it
+        assert (await world.messages.GetQueue(request)).queue.attempts == 0
 
     with_world(scenario)
 
