@@ -59,7 +59,7 @@ def test_a_file_goes_with_a_groups_retention_and_its_last_queued_copy_across_mov
 
 
 def test_a_file_that_goes_before_its_queued_copy_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(media_holds, "_is_queued", lambda *_: False)
+    monkeypatch.setattr(media_holds, "_is_queued", lambda *_, **__: False)
     with pytest.raises(AssertionError, match="only the member who is offline"):
         on_three_cells(lambda site: _retain_briefly(Chat(site)))
 
