@@ -23,7 +23,7 @@ from tests.sim.lifetimes import run
 
 MUTANTS = {
     "edit events outlive a deletion": (queued_copies.Search, "_is_edit", lambda *_: False),
-    "a deletion skips former members": (departures, "members_at", lambda *_: []),
+    "a deletion skips former members": (departures, "_covers", lambda *_: False),
     "edit events ignore the TTL": (deduplication.Record, "lifetime", deduplication.Lifetime()),
     "dead letters do not expire": (dead_letters, "expire", lambda *_: 0),
     "edits ignore blocks": (blocks, "rejects", lambda *_: False),

@@ -10,7 +10,7 @@ has expired (`memberships`).
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from itertools import islice
 
 from kvraft.api.limits import AHEAD_MS_MAX
@@ -19,6 +19,7 @@ from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import effects, keys, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 
 TAG = b"l"
@@ -96,13 +97,25 @@ def _group_deleted(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
             take_from_user(space, user_id, effect.body)
 
 
-def members_at(space: UserSpace, group_id: str, revision: int) -> list[str]:
-    """Returns the users who were members at a revision, and have left since. Some may have rejoined."""
+def _covers(row: bytes | None, revision: int) -> bool:
+    return any(joined < revision < left for joined, left in decode_memberships(row))
+
+
+def was_member(state: StateReader, group_id: str, user_id: str, revision: int) -> bool:
+    """Returns whether one of a user's ended memberships includes a revision."""
+    return _covers(state.get(_group_key(group_id, user_id)), revision)
+
+
+def members_at(space: UserSpace, group_id: str, revision: int) -> Generator[int, None, list[str]]:
+    """Returns the users who were members at a revision and have left since, in steps, before any change.
+    Some may have rejoined."""
+    yield removal_work(space.state, group_id)
     prefix, user_ids = _group_key(group_id), []
-    for row_key, row in space.state.scan(prefix, prefix_end(prefix)):
+    for row_key, row in queues.rows_in_steps(space.state, prefix, prefix_end(prefix)):
         space.looked_at += 1
-        if any(joined < revision < left for joined, left in decode_memberships(row)):
+        if _covers(row, revision):
             user_ids.append(keys.last_part(row_key, prefix))
+        yield 0
     return user_ids
 
 

@@ -6,7 +6,7 @@ its entry in the history. The response does not show whether anyone blocks the s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass
 
 from kvraft.api.reasons import Reason
@@ -86,7 +86,7 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     target = _locate(space, request, request.sender_id)
     if target is None:
         return _NOT_FOUND
-    route = _route(space, request, target)
+    route = yield from _route(space, request, target)
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
     expire_ms = target.event_expiry(space.clock_ms) if space.level >= features.MESSAGE_LIFETIME else 0
@@ -119,7 +119,7 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
     if target is None:
         is_unknown = request.user_id and space.get(keys.user_key(request.user_id)) is None
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id) if is_unknown else _NOT_FOUND
-    route = _route(space, request, target)
+    route = yield from _route(space, request, target)
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
     if target.is_deleted:
@@ -194,16 +194,19 @@ def _is_inherited(space: UserSpace, request: Request, actor_id: str, target: _Ta
     return revocations.is_erased_since(space.state, actor_id, target.accept_ms, target.revision)
 
 
-def _route(space: UserSpace, request: Request, target: _Target) -> effects.Route:
+def _route(space: UserSpace, request: Request, target: _Target) -> Generator[int, None, effects.Route]:
     """Returns the route to the users who may have a copy. Only a deletion goes to former members."""
     group_id, revision = request.group_id, target.revision
     if group_id:
         joined = {each.user_id: each.join_revision for each in group_rows.members(space.state, group_id)}
-        is_deletion = isinstance(request, message_pb2.DeleteMessageRequest)
         user_ids = [user_id for user_id, join_revision in joined.items() if join_revision < revision]
-        user_ids += [
-            each for each in departures.members_at(space, group_id, revision) if is_deletion or each in joined
-        ]
+        if isinstance(request, message_pb2.DeleteMessageRequest):
+            user_ids += yield from departures.members_at(space, group_id, revision)
+        else:
+            later = (user_id for user_id, join_revision in joined.items() if join_revision > revision)
+            user_ids += [
+                each for each in later if departures.was_member(space.state, group_id, each, revision)
+            ]
     else:
         user_ids = [
             each
