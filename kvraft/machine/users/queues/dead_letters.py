@@ -20,7 +20,6 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
-from kvraft.machine.users.queues.queued_copies import EDIT_KEY_PREFIX
 from kvraft.v1 import message_pb2, user_data_pb2
 
 ATTEMPTS_MAX = 20
@@ -79,7 +78,9 @@ def _dead_letter(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> N
 def redrive(
     space: UserSpace, request: message_pb2.RedriveDeadLettersRequest
 ) -> message_pb2.RedriveDeadLettersResponse | Failed:
-    """Requeues dead letters in order while they fit, without collapse keys, which newer messages may have."""
+    """Requeues dead letters in order while they fit, without collapse keys, which newer messages may have.
+
+    An `edited` event keeps its key: a later edit would have removed it."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
@@ -95,7 +96,7 @@ def redrive(
         entry.reason, entry.attempts, entry.dead_ms = "", 0, 0
         if not has_one_lifetime:
             entry.expire_ms, entry.collapse_key = 0, ""
-        elif not entry.collapse_key.startswith(EDIT_KEY_PREFIX):  # a later edit would have removed it
+        elif entry.collapse_key and not queues.message_of(space.state, entry).event.HasField("edited"):
             entry.collapse_key = ""
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())

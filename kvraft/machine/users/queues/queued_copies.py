@@ -22,8 +22,6 @@ from kvraft.v1 import message_pb2
 
 SCANNED_ROWS_MAX = 25_000
 """Below feature level 3, the rows that the linear searches of one command may read."""
-EDIT_KEY_PREFIX = "edit:"
-"""The start of the collapse key of an `edited` event."""
 _CLOCK_SKEW_MS_MAX = 600_000
 _BATCH_ROWS_MAX = 256
 _QUEUED, _SCHEDULED, _DEAD = b"e", b"v", b"l"
@@ -113,7 +111,7 @@ class Search:
         self._rows_left = SCANNED_ROWS_MAX
         self._bodies: dict[tuple[str, int], bool] = {}
         """By shared body, whether it is an `edited` event of the message."""
-        self.edit_key = collapse_keys.internal(EDIT_KEY_PREFIX[:-1], sender_id, message_id, str(revision))
+        self.edit_key = collapse_keys.internal("edit", sender_id, message_id, str(revision))
         """The collapse key of the message's `edited` events."""
 
     def find(self, user_id: str, device_id: str) -> Generator[int, None, Versions]:

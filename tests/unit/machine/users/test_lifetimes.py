@@ -99,6 +99,14 @@ def test_edits_and_dead_letters_expire_with_their_message(store, ttl_s) -> None:
     assert not holds(store, b"PIN")
 
 
+def test_a_redrive_does_not_replace_a_newer_message_whatever_its_collapse_key(store) -> None:
+    store.send("old", collapse_key="edit:draft")
+    reject_all(store)
+    store.send("new", collapse_key="edit:draft")
+    store.redrive()
+    assert store.ids() == ["new", "old"]
+
+
 def test_a_message_in_the_history_can_be_edited_after_its_ttl(store) -> None:
     store.send("m", keep_history=True, ttl={"seconds": 1})
     store.pass_time(1_000)
