@@ -37,20 +37,21 @@ def _paths(request: Request) -> Sequence[str]:
     return request.update_mask.paths or [field.name for field, _ in request.settings.ListFields()]
 
 
-def _concerns_peer(request: Request) -> bool:
+def concerns_peer(request: Request) -> bool:
+    """Returns whether a request changes the other side of a direct conversation."""
     return "disappear_after" in _paths(request) and request.peer_id != request.user_id
 
 
 def _reads(request: Request) -> Callable[[StateReader], object] | None:
     peer_id = request.peer_id
-    return reading(keys.user_key(peer_id), incarnations.key(peer_id)) if _concerns_peer(request) else None
+    return reading(keys.user_key(peer_id), incarnations.key(peer_id)) if concerns_peer(request) else None
 
 
 @command(
     "update_conversation_settings",
     work=5 * PLAIN_WORK,
     reads=_reads,
-    awaits=lambda _, request: [request.peer_id] if _concerns_peer(request) else [],
+    awaits=lambda _, request: [request.peer_id] if concerns_peer(request) else [],
 )
 def update(space: UserSpace, request: Request) -> message_pb2.UpdateConversationSettingsResponse | Failed:
     """Changes the fields in the mask, or those that are set."""
@@ -62,7 +63,7 @@ def update(space: UserSpace, request: Request) -> message_pb2.UpdateConversation
     row = conversation_rows.load(space.state, user_id, name)
     settings.copy_fields(request.settings, row.settings, paths)
     after_ms = row.settings.disappear_after.ToMilliseconds()
-    has_peer = _concerns_peer(request) and space.foreign.get(keys.user_key(peer_id)) is not None
+    has_peer = concerns_peer(request) and space.foreign.get(keys.user_key(peer_id)) is not None
     if "disappear_after" in paths:
         row.incoming_ms = after_ms
         row.version = 2 * max(space.revision, row.version // 2 + 1) + (user_id < peer_id)
@@ -88,7 +89,7 @@ def _refusal(space: UserSpace, request: Request, row: Row, *, has_peer: bool) ->
     user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
     if has_peer and effects.Route(space, user_id, [peer_id]).is_full():
         return Failed(Reason.OUTBOX_FULL)
-    if _concerns_peer(request) and row.incoming_ms and not has_peer:
+    if concerns_peer(request) and row.incoming_ms and not has_peer:
         return Failed(Reason.USER_NOT_FOUND, name=peer_id)
     if row.pool is Pool.OWN or not _is_own(space, user_id, peer_id, row):
         return None
