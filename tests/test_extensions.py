@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ast
 import os
+import re
 import runpy
 import shutil
 import subprocess
@@ -108,3 +110,27 @@ def test_a_wheel_works_with_and_without_a_compiler(
     with zipfile.ZipFile(wheel) as files:
         files.extractall(tree)
     assert python(tree, "-c", PROBE) == f"2 {is_compiled} {is_compiled}"
+
+
+def test_no_compiled_module_unpacks_arguments_for_a_cimported_function() -> None:
+    """Cython accepts such a call, which then raises NameError in the compiled module only."""
+    found = []
+    for declarations in (ROOT / "kvraft").rglob("*.pxd"):
+        functions = {
+            f"{name}.{function}"
+            for package, names in re.findall(
+                r"^from (\S+) cimport (.+)", declarations.read_text(), re.MULTILINE
+            )
+            for name in names.split(", ")
+            if (other := ROOT.joinpath(*package.split("."), f"{name}.pxd")).exists()
+            for function in re.findall(r"^cp?def .*?(\w+)\(", other.read_text(), re.MULTILINE)
+        }
+        if functions:
+            found += [
+                f"{declarations.stem}.py:{call.lineno}"
+                for call in ast.walk(ast.parse(declarations.with_suffix(".py").read_text()))
+                if isinstance(call, ast.Call)
+                and any(isinstance(each, ast.Starred) for each in call.args)
+                and ast.unparse(call.func) in functions
+            ]
+    assert found == []

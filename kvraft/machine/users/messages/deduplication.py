@@ -197,8 +197,8 @@ def find(
 
     If its ID was used again, the request's revision selects the message; the default is the latest."""
     generation, group_id = space.clock_ms // REMEMBERED_MS, request.group_id
-    name = group_id or request.user_id, request.sender_id, request.message_id
-    row_keys = keys.sent_keys(generation, _GROUP if group_id else _USER, *name)
+    kind, destination = (_GROUP, group_id) if group_id else (_USER, request.user_id)
+    row_keys = keys.sent_keys(generation, kind, destination, request.sender_id, request.message_id)
     records = [Record(each, row) for each in dict.fromkeys(row_keys) if (row := space.get(each)) is not None]
     records = [each for each in records if space.clock_ms - each.result.accept_ms < REMEMBERED_MS]
     is_unscheduled = records and not records[0].lifetime.due_ms

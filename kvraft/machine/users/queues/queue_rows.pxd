@@ -18,9 +18,10 @@ cpdef QueueRow decode_queue(bytes row)
 @cython.final
 cdef class EntryRow:
     cdef public object size_bytes, revision, accept_ms, expire_ms, request_receipt, own_expiry
-    cdef public object body_id, dead_ms, attempts, was_scheduled
+    cdef public object body_id, dead_ms, attempts
     cdef public str body_owner, collapse_key, reason
     cdef public bytes message, sources
+    cdef public object was_scheduled
 
     cpdef bytes encode(self)
 
