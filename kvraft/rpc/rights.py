@@ -16,10 +16,12 @@ from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import Caller
 from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.accounts.conversation_settings import concerns_peer
 from kvraft.rpc.kv_requests import Bounds, check_range
 from kvraft.rpc.request_fields import Field, Kind, fields_of
 from kvraft.rpc.rules import invalid
 from kvraft.v1 import auth_pb2, operation_pb2
+from kvraft.v1.message_pb2 import UpdateConversationSettingsRequest
 from kvraft.wire.pace import Pace
 
 _READ, _WRITE, _ADMIN = operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE, operation_pb2.ACCESS_ADMIN
@@ -110,6 +112,8 @@ class Rights:
                 self._check_values(access, field, values)
         if not is_about_some:
             self._check_all(access, fields)
+        if isinstance(request, UpdateConversationSettingsRequest) and concerns_peer(request):
+            self._check_values(access, fields[0], [request.peer_id])  # it changes the peer's settings too
 
     def includes(self, wanted: auth_pb2.Grant) -> bool:
         """Returns whether all of a grant is granted. Raises RequestError if it is none."""

@@ -102,12 +102,20 @@ def sent(sender: str, to: str) -> message_pb2.SendMessageRequest:
     return message_pb2.SendMessageRequest(message=message_pb2.Message(sender_id=sender, user_id=to))
 
 
+def configured(peer_id: str, **fields: dict) -> message_pb2.UpdateConversationSettingsRequest:
+    return message_pb2.UpdateConversationSettingsRequest(user_id="acme/ann", peer_id=peer_id, **fields)
+
+
 @pytest.mark.parametrize(
     ("request_", "is_let_in"),
     [
         (sent("acme/ann", "acme/bob"), True),
         (sent("acme/ann", "bob"), False),
         (sent("ann", "acme/bob"), False),
+        (configured("acme/bob", settings={"disappear_after": {"seconds": 1}}), True),
+        (configured("bob", settings={"disappear_after": {"seconds": 1}}), False),
+        (configured("bob", update_mask={"paths": ["disappear_after"]}), False),
+        (configured("bob", settings={"mute_until": {"seconds": 1}}), True),
         (group_pb2.DeleteGroupRequest(group_id="acme/1", actor_id="acme/ann"), True),
         (group_pb2.DeleteGroupRequest(group_id="acme/1", actor_id="ann"), False),
         (group_pb2.DeleteGroupRequest(group_id="1"), False),
