@@ -17,7 +17,7 @@ from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import conversation_settings, sessions
 from kvraft.machine.users.auth import audit, revocations
-from kvraft.machine.users.changes import recording
+from kvraft.machine.users.changes import recording, subscriptions
 from kvraft.machine.users.core import (
     conversation_rows,
     effects,
@@ -95,7 +95,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
     revocations.record_erasure(space, user_id)
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
-    recording.erased(space, user_id)
+    yield from recording.erased(space, user_id)
     effects.send(space, user_id, [effects.HOME], Effect(space, "erasure", True))
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None
@@ -104,6 +104,8 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
 
 def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
     """Returns how much work the erasure is at most; a group may have to be looked through for an owner."""
+    if subscriptions.of(state):
+        return work.ENDLESS  # each has a partition in every shard
     for tag in (history_rows.THREAD, departures.TAG, conversation_rows.TAG):
         if next(state.scan(*keys.of_user_range(user_id, tag)), None) is not None:
             return work.ENDLESS  # the number of these rows is not recorded

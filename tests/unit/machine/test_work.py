@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 import pytest
 from google.protobuf.message import Message
 
@@ -194,6 +196,41 @@ def test_a_transaction_with_many_ranges_pauses_and_gives_the_same_state(*, is_un
         assert isinstance(answers[0].result, Failed) == is_undone
         outcomes.append((answers, state.rows, machine._work))
     assert outcomes[0] == outcomes[1]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        {"edit_message": {"message_id": "1", "sender_id": "ada", "group_id": "g"}},
+        {"delete_message": {"message_id": "1", "sender_id": "ada", "group_id": "g"}},
+    ],
+    ids=lambda command: next(iter(command)),
+)
+def test_many_former_members_are_handled_in_steps(command: dict) -> None:
+    users = [f"user {number}" for number in range(300)]
+    store = MessageStore(*((user_id, "phone") for user_id in ("ada", *users)))
+    store.create_group("ada", *users)
+    store.apply(Command(user_data={"remove_group_members": {"group_id": "g", "user_ids": users}}))
+    store.send("1", group_id="g")
+    assert longest_turn(store.machine, Command(user_data=command), 100) < 200
+
+
+def test_an_erasure_visits_the_change_feed_in_steps() -> None:
+    store = MessageStore(*((f"user {number}", "phone") for number in range(300)), ("bob", "phone"))
+    store.apply(Command(user_data={"update_subscription": {"subscription": {"name": "search"}}}))
+    for number in range(300):
+        store.send(sender_id="zoe", user_id=f"user {number}")
+    assert longest_turn(store.machine, Command(user_data={"erase_user": {"user_id": "bob"}}), 50) < 200
+
+
+def longest_turn(machine: Machine, command: Command, allowance: int) -> int:
+    """Applies a command that succeeds. Returns the most work between two pauses."""
+    totals, machine.allowance = [machine._work], allowance
+    for group in machine.apply(entry(command), 1):
+        assert group is None or not any(isinstance(each.result, Failed) for each in group.answers)
+        totals.append(machine._work)
+        machine.allowance = allowance
+    return max(after - before for before, after in pairwise(totals))
 
 
 def test_passing_over_deleted_keys_uses_up_a_turn() -> None:

@@ -8,7 +8,7 @@ reported as a gap anyway.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX
 from kvraft.internal.v1 import cell_pb2
@@ -113,13 +113,14 @@ def group_changed(
         _append(space, subscribed, group_id, entry)
 
 
-def erased(space: UserSpace, user_id: str) -> None:
-    """Removes a user from the partitions of all shards, and records the erasure."""
+def erased(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Removes a user from the partitions of all shards, and records the erasure, in steps."""
     if not (subscribed := subscriptions.of(space.state)):
         return
     for shard in placement.ALL_SHARDS:
         erasure = cell_pb2.Effect.FeedErasure(user_id=user_id, shard=shard)
         effects.send(space, user_id, (shard,), Effect(space, "feed_erasure", erasure))
+        yield len(subscribed)
     entry = Entry(0, space.revision, 0, space.clock_ms, 0, CHANGE_KIND_ERASURE, 0, user_id.encode())
     _append(space, subscribed, user_id, entry)
 
