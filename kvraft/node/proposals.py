@@ -144,8 +144,8 @@ class Proposals:
         """When the last empty group was sent."""
         self.in_flight = 0
         """The number of waiting and pending commands."""
-        self.given_ms = 0
-        """When the group whose callbacks are running was sent to the leader."""
+        self.given_ms = -1
+        """When the group whose callbacks are running was sent to the leader; -1 if none are."""
 
     @property
     def has_waiting(self) -> bool:
@@ -242,6 +242,7 @@ class Proposals:
         self.given_ms = group.given_ms
         for waiter, answer in zip(group.waiters, answers, strict=True):
             self._answer(waiter, answer)
+        self.given_ms = -1
         for earlier in reversed(lost):
             self.put_back(earlier.group_id)
 

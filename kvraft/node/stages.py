@@ -14,7 +14,12 @@ TRACES: ContextVar[tuple[str, ...]] = ContextVar("traces", default=())
 
 def of_write(accepted_ms: int, given_ms: int, committed_ms: int, applied_ms: int) -> Mapping[str, int]:
     """Returns the stages of a write: until a leader was given it, until this node knew that a majority had it
-    on disk, and until it was in this node's state."""
+    on disk, and until it was in this node's state.
+
+    The answer to a write that another node proposed does not come from a group of this node, so `given_ms` is
+    then not its own, and only the total is known."""
+    if not accepted_ms <= given_ms <= committed_ms:
+        return {"routed_ms": applied_ms - accepted_ms}
     return {
         "waited_ms": given_ms - accepted_ms,
         "committed_ms": committed_ms - given_ms,

@@ -32,6 +32,11 @@ def test_a_slow_call_is_logged_with_where_its_time_went() -> None:
     assert [line[stage] for stage in ("waited_ms", "committed_ms", "applied_ms")] == [2, 803, 1]
 
 
+def test_a_routed_write_does_not_show_the_stages_of_an_earlier_one() -> None:
+    stages = of_write(accepted_ms=76_000, given_ms=338, committed_ms=76_412, applied_ms=76_500)
+    assert stages == {"routed_ms": 500}
+
+
 def test_the_wait_of_a_long_poll_is_not_latency() -> None:
     node, meters = FakeNode(), Meters()
     node.state.put(
