@@ -17,9 +17,9 @@ LAYOUTS = (
     "leases._ROW",
     "records.HEADER",
     "send_result._DEVICE",
-    "users.keys._SLOT",
-    "users.queue_rows._ENTRY",
-    "users.queue_rows._QUEUE",
+    "users.core.keys._SLOT",
+    "users.queues.queue_rows._ENTRY",
+    "users.queues.queue_rows._QUEUE",
 )
 
 if __name__ == "__main__":
