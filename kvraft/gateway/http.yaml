@@ -55,8 +55,8 @@ http:
     - {selector: kvraft.v1.HistoryService.ClearConversation, post: "/v1/users/{user_id}/history:clear", body: "*"}
     - {selector: kvraft.v1.SettingsService.GetUserSettings, get: "/v1/users/{user_id}/settings"}
     - {selector: kvraft.v1.SettingsService.UpdateUserSettings, patch: "/v1/users/{user_id}/settings", body: "*"}
-    - {selector: kvraft.v1.SettingsService.ListConversationSettings, get: "/v1/users/{user_id}/conversationSettings"}
-    - selector: kvraft.v1.SettingsService.UpdateConversationSettings
+    - {selector: kvraft.v1.HistoryService.ListConversationSettings, get: "/v1/users/{user_id}/conversationSettings"}
+    - selector: kvraft.v1.HistoryService.UpdateConversationSettings
       patch: "/v1/users/{user_id}/conversationSettings"
       body: "*"
 

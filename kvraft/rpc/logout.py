@@ -35,6 +35,6 @@ async def wait_for_reissue(node: Serving, answers: Iterable[Answer]) -> None:
 
 
 def _revoke_ms(node: Serving, result: UserDataResult) -> int:
-    if isinstance(result.response, session_pb2.RevokeSessionsResponse):
+    if isinstance(result.response, (session_pb2.RevokeSessionsResponse, admin_pb2.EraseUserResponse)):
         return result.response.revoke_time.ToMilliseconds()
-    return node.time_ms()  # the others do not report their time, which is no later than this
+    return node.time_ms()  # a removal does not report its time, which is no later than this

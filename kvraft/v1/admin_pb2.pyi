@@ -124,16 +124,18 @@ class EraseUserRequest(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., note: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
 
 class EraseUserResponse(_message.Message):
-    __slots__ = ("header", "existed", "erasure_id", "removed_rows")
+    __slots__ = ("header", "existed", "erasure_id", "removed_rows", "revoke_time")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     ERASURE_ID_FIELD_NUMBER: _ClassVar[int]
     REMOVED_ROWS_FIELD_NUMBER: _ClassVar[int]
+    REVOKE_TIME_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     existed: bool
     erasure_id: int
     removed_rows: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., existed: _Optional[bool] = ..., erasure_id: _Optional[int] = ..., removed_rows: _Optional[int] = ...) -> None: ...
+    revoke_time: _timestamp_pb2.Timestamp
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., existed: _Optional[bool] = ..., erasure_id: _Optional[int] = ..., removed_rows: _Optional[int] = ..., revoke_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class GetErasureRequest(_message.Message):
     __slots__ = ("erasure_id", "remote_erase_time")

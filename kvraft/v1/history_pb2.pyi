@@ -297,3 +297,36 @@ class ListHistoryResponse(_message.Message):
     entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
     next_page_token: str
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class ListConversationSettingsRequest(_message.Message):
+    __slots__ = ("user_id", "page_size", "page_token", "consistency", "min_revision")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    page_size: int
+    page_token: str
+    consistency: _common_pb2.Consistency
+    min_revision: int
+    def __init__(self, user_id: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+
+class ListConversationSettingsResponse(_message.Message):
+    __slots__ = ("header", "conversations", "next_page_token")
+    class Item(_message.Message):
+        __slots__ = ("peer_id", "group_id", "settings")
+        PEER_ID_FIELD_NUMBER: _ClassVar[int]
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        SETTINGS_FIELD_NUMBER: _ClassVar[int]
+        peer_id: str
+        group_id: str
+        settings: _message_pb2.ConversationSettings
+        def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ...) -> None: ...
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    CONVERSATIONS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    conversations: _containers.RepeatedCompositeFieldContainer[ListConversationSettingsResponse.Item]
+    next_page_token: str
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversations: _Optional[_Iterable[_Union[ListConversationSettingsResponse.Item, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...

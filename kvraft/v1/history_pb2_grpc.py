@@ -67,6 +67,16 @@ class HistoryServiceStub:
                 request_serializer=kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.FromString,
                 _registered_method=True)
+        self.UpdateConversationSettings = channel.unary_unary(
+                '/kvraft.v1.HistoryService/UpdateConversationSettings',
+                request_serializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsResponse.FromString,
+                _registered_method=True)
+        self.ListConversationSettings = channel.unary_unary(
+                '/kvraft.v1.HistoryService/ListConversationSettings',
+                request_serializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsResponse.FromString,
+                _registered_method=True)
 
 
 class HistoryServiceServicer:
@@ -125,6 +135,24 @@ class HistoryServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def UpdateConversationSettings(self, request, context):
+        """Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
+        devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
+        `disappear_after` requires that the peer exists, and muting a group that the user is a member.
+        Exceeding 10,000 conversations returns RESOURCE_EXHAUSTED with reason TOO_MANY_SETTINGS.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListConversationSettings(self, request, context):
+        """Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
+        is muted only by `Contact.mute_until` is listed by ListContacts instead.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_HistoryServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -157,6 +185,16 @@ def add_HistoryServiceServicer_to_server(servicer, server):
                     servicer.ClearConversation,
                     request_deserializer=kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.SerializeToString,
+            ),
+            'UpdateConversationSettings': grpc.unary_unary_rpc_method_handler(
+                    servicer.UpdateConversationSettings,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsResponse.SerializeToString,
+            ),
+            'ListConversationSettings': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListConversationSettings,
+                    request_deserializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -323,6 +361,60 @@ class HistoryService:
             '/kvraft.v1.HistoryService/ClearConversation',
             kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.SerializeToString,
             kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UpdateConversationSettings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.HistoryService/UpdateConversationSettings',
+            kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListConversationSettings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.HistoryService/ListConversationSettings',
+            kvraft_dot_v1_dot_history__pb2.ListConversationSettingsRequest.SerializeToString,
+            kvraft_dot_v1_dot_history__pb2.ListConversationSettingsResponse.FromString,
             options,
             channel_credentials,
             insecure,

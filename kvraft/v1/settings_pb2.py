@@ -23,12 +23,11 @@ _sym_db = _symbol_database.Default()
 
 
 from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
-from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 from kvraft.v1.common_pb2 import *
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"l\n\x16GetUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"o\n\x17GetUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings\"\x9c\x01\n\x1fListConversationSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\xa1\x02\n ListConversationSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12G\n\rconversations\x18\x02 \x03(\x0b\x32\x30.kvraft.v1.ListConversationSettingsResponse.Item\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x1ap\n\x04Item\x12\x11\n\x07peer_id\x18\x01 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x02 \x01(\tH\x00\x12\x31\n\x08settings\x18\x03 \x01(\x0b\x32\x1f.kvraft.v1.ConversationSettingsB\x0e\n\x0c\x63onversation2\x96\x04\n\x0fSettingsService\x12n\n\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12v\n\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x12\x8e\x01\n\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x03\x12\x89\x01\n\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x00\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"l\n\x16GetUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"o\n\x17GetUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings2\xf9\x01\n\x0fSettingsService\x12n\n\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12v\n\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x00\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,20 +39,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SETTINGSSERVICE'].methods_by_name['GetUserSettings']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\002'
   _globals['_SETTINGSSERVICE'].methods_by_name['UpdateUserSettings']._loaded_options = None
   _globals['_SETTINGSSERVICE'].methods_by_name['UpdateUserSettings']._serialized_options = b'\252\273\030\017\n\007user_id\030\002 \002(\002'
-  _globals['_SETTINGSSERVICE'].methods_by_name['UpdateConversationSettings']._loaded_options = None
-  _globals['_SETTINGSSERVICE'].methods_by_name['UpdateConversationSettings']._serialized_options = b'\252\273\030\017\n\007user_id\030\002 \001(\003'
-  _globals['_SETTINGSSERVICE'].methods_by_name['ListConversationSettings']._loaded_options = None
-  _globals['_SETTINGSSERVICE'].methods_by_name['ListConversationSettings']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\003'
-  _globals['_GETUSERSETTINGSREQUEST']._serialized_start=115
-  _globals['_GETUSERSETTINGSREQUEST']._serialized_end=223
-  _globals['_GETUSERSETTINGSRESPONSE']._serialized_start=225
-  _globals['_GETUSERSETTINGSRESPONSE']._serialized_end=336
-  _globals['_LISTCONVERSATIONSETTINGSREQUEST']._serialized_start=339
-  _globals['_LISTCONVERSATIONSETTINGSREQUEST']._serialized_end=495
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE']._serialized_start=498
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE']._serialized_end=787
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE_ITEM']._serialized_start=675
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE_ITEM']._serialized_end=787
-  _globals['_SETTINGSSERVICE']._serialized_start=790
-  _globals['_SETTINGSSERVICE']._serialized_end=1324
+  _globals['_GETUSERSETTINGSREQUEST']._serialized_start=90
+  _globals['_GETUSERSETTINGSREQUEST']._serialized_end=198
+  _globals['_GETUSERSETTINGSRESPONSE']._serialized_start=200
+  _globals['_GETUSERSETTINGSRESPONSE']._serialized_end=311
+  _globals['_SETTINGSSERVICE']._serialized_start=314
+  _globals['_SETTINGSSERVICE']._serialized_end=563
 # @@protoc_insertion_point(module_scope)

@@ -4,7 +4,6 @@ import grpc
 import warnings
 
 from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
-from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 from kvraft.v1 import settings_pb2 as kvraft_dot_v1_dot_settings__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
@@ -48,16 +47,6 @@ class SettingsServiceStub:
                 request_serializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsResponse.FromString,
                 _registered_method=True)
-        self.UpdateConversationSettings = channel.unary_unary(
-                '/kvraft.v1.SettingsService/UpdateConversationSettings',
-                request_serializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsResponse.FromString,
-                _registered_method=True)
-        self.ListConversationSettings = channel.unary_unary(
-                '/kvraft.v1.SettingsService/ListConversationSettings',
-                request_serializer=kvraft_dot_v1_dot_settings__pb2.ListConversationSettingsRequest.SerializeToString,
-                response_deserializer=kvraft_dot_v1_dot_settings__pb2.ListConversationSettingsResponse.FromString,
-                _registered_method=True)
 
 
 class SettingsServiceServicer:
@@ -79,24 +68,6 @@ class SettingsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def UpdateConversationSettings(self, request, context):
-        """Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
-        devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
-        `disappear_after` requires that the peer exists, and muting a group that the user is a member.
-        Exceeding 10,000 conversations returns RESOURCE_EXHAUSTED with reason TOO_MANY_SETTINGS.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def ListConversationSettings(self, request, context):
-        """Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
-        is muted only by `Contact.mute_until` is listed by ListContacts instead.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
 
 def add_SettingsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -109,16 +80,6 @@ def add_SettingsServiceServicer_to_server(servicer, server):
                     servicer.UpdateUserSettings,
                     request_deserializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsResponse.SerializeToString,
-            ),
-            'UpdateConversationSettings': grpc.unary_unary_rpc_method_handler(
-                    servicer.UpdateConversationSettings,
-                    request_deserializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsResponse.SerializeToString,
-            ),
-            'ListConversationSettings': grpc.unary_unary_rpc_method_handler(
-                    servicer.ListConversationSettings,
-                    request_deserializer=kvraft_dot_v1_dot_settings__pb2.ListConversationSettingsRequest.FromString,
-                    response_serializer=kvraft_dot_v1_dot_settings__pb2.ListConversationSettingsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -177,60 +138,6 @@ class SettingsService:
             '/kvraft.v1.SettingsService/UpdateUserSettings',
             kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsRequest.SerializeToString,
             kvraft_dot_v1_dot_common__pb2.UpdateUserSettingsResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def UpdateConversationSettings(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/kvraft.v1.SettingsService/UpdateConversationSettings',
-            kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsRequest.SerializeToString,
-            kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def ListConversationSettings(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/kvraft.v1.SettingsService/ListConversationSettings',
-            kvraft_dot_v1_dot_settings__pb2.ListConversationSettingsRequest.SerializeToString,
-            kvraft_dot_v1_dot_settings__pb2.ListConversationSettingsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -9,7 +9,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2, session_pb2, settings_pb2
+from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2, session_pb2
 from tests.cluster.devices import text
 from tests.cluster.fronts import Front
 from tests.cluster.harness import until
@@ -108,7 +108,7 @@ def _mute_and_clear(member: Caller, spammer: Caller) -> None:
     muted = message_pb2.ConversationSettings(mute_until={"seconds": int(time.time()) + 3_600})
     member.does(message_pb2.UpdateConversationSettingsRequest(**chat, settings=muted))
     assert member.does(history_pb2.GetConversationRequest(**chat)).conversation.settings == muted
-    (listed,) = member.does(settings_pb2.ListConversationSettingsRequest(user_id=member.id)).conversations
+    (listed,) = member.does(history_pb2.ListConversationSettingsRequest(user_id=member.id)).conversations
     assert (listed.peer_id, listed.settings) == (spammer.id, muted)
 
     assert member.does(message_pb2.ClearConversationRequest(**chat)).through_revision

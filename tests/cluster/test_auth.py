@@ -229,11 +229,14 @@ def test_a_revoked_token_stays_refused_on_every_node(tmp_path: Path) -> None:
             old = cluster.user_token("ann", device_id="phone")
             await register(cluster, 1, old)
             await admin.sessions.revoke("ann", "phone")
-            new = cluster.user_token("ann", device_id="phone")
+            erased = cluster.user_token("ann", device_id="phone")
+            await register(cluster, 1, erased)
             await admin.admin.erase_user("ann")
+            new = cluster.user_token("ann", device_id="phone")
             for node_id in cluster.node_ids:
-                with pytest.raises(Unauthenticated, match="SESSION_REVOKED"):
-                    await register(cluster, node_id, old)
+                for token in (old, erased):
+                    with pytest.raises(Unauthenticated, match="SESSION_REVOKED"):
+                        await register(cluster, node_id, token)
                 await register(cluster, node_id, new)
 
     asyncio.run(story())

@@ -98,7 +98,7 @@ def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway:
         push_pb2.ListPushTokensRequest(user_id=bob.id),
         push_pb2.DeletePushTokenRequest(**device),
         message_pb2.UpdateConversationSettingsRequest(**chat, settings={"mute_until": {"seconds": 1 << 32}}),
-        settings_pb2.ListConversationSettingsRequest(user_id=bob.id),
+        history_pb2.ListConversationSettingsRequest(user_id=bob.id),
         admin_pb2.GetUserStatusRequest(user_id=bob.id),
     ):
         assert ann.tries(request).reason == "FORBIDDEN", request

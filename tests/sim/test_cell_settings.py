@@ -11,7 +11,7 @@ from kvraft.machine.users.accounts import conversation_settings
 from kvraft.machine.users.core import conversation_rows
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.settings_service import SettingsServicer
-from kvraft.v1 import admin_pb2, message_pb2, settings_pb2
+from kvraft.v1 import admin_pb2, history_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.differential.cluster import Serving
 
@@ -86,7 +86,7 @@ async def test_settings_are_listed_in_pages(chat: Chat) -> None:
     await chat.site.move(BOB, 2)
     serving = Serving(chat.site.node(2))
     servicer = SettingsServicer(serving, ResponseHeaders(serving, cluster_id=1))
-    request, listed = settings_pb2.ListConversationSettingsRequest(user_id=BOB, page_size=1), []
+    request, listed = history_pb2.ListConversationSettingsRequest(user_id=BOB, page_size=1), []
     while request.page_token or not listed:
         response = await servicer.ListConversationSettings(request, None)
         listed += [each.peer_id or each.group_id for each in response.conversations]

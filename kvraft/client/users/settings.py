@@ -25,12 +25,12 @@ from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import common_pb2, message_pb2, settings_pb2
+from kvraft.v1 import common_pb2, history_pb2, message_pb2, settings_pb2
 
 _GET = Method("/kvraft.v1.SettingsService/GetUserSettings", settings_pb2.GetUserSettingsResponse.FromString)
 _CONVERSATIONS = Method(
-    "/kvraft.v1.SettingsService/ListConversationSettings",
-    settings_pb2.ListConversationSettingsResponse.FromString,
+    "/kvraft.v1.HistoryService/ListConversationSettings",
+    history_pb2.ListConversationSettingsResponse.FromString,
 )
 
 
@@ -194,7 +194,7 @@ class Settings:
         `page_size` (1 to 1,000) items; pass the result's `next_page_token` as `page_token` to continue. Needs
         feature level 3."""
         level, min_revision = consistency_fields(consistency)
-        request = settings_pb2.ListConversationSettingsRequest(
+        request = history_pb2.ListConversationSettingsRequest(
             user_id=user_id,
             page_size=page_size,
             page_token=page_token,

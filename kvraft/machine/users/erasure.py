@@ -99,7 +99,10 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     effects.send(space, user_id, [effects.HOME], Effect(space, "erasure", True))
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None
-    return admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
+    response = admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
+    if is_logout:
+        response.revoke_time.FromMilliseconds(space.clock_ms)
+    return response
 
 
 def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:

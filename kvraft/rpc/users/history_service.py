@@ -16,11 +16,11 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.machine import shards
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
-from kvraft.rpc.pages import PAGE_BYTES_MAX, Page
+from kvraft.rpc.pages import PAGE_BYTES_MAX, Page, last_id
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
@@ -170,6 +170,28 @@ class HistoryServicer(UserService):
         return history_pb2.GetUnreadTotalResponse(
             header=self._header(), unread_count=total.unread_count, approximate=total.is_approximate
         )
+
+    async def ListConversationSettings(
+        self, request: history_pb2.ListConversationSettingsRequest, _context: Context
+    ) -> history_pb2.ListConversationSettingsResponse:
+        user_id = request.user_id
+        check_user_id("user_id", user_id)
+        page = Page(request, "ListConversationSettings", user_id)
+        after = page.after[:1] + last_id(page.after[1:]).encode()
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        user_of(state, user_id)
+        response = history_pb2.ListConversationSettingsResponse(header=self._header())
+        names, response.next_page_token = page.take(
+            (name for name, row in conversation_rows.scan(state, user_id, after) if row.settings.ByteSize()),
+            response.header.revision,
+            size_of=len,
+            last_of=lambda name: name,
+        )
+        for name in names:
+            peer_id, group_id = conversation_rows.ids_of(name)
+            settings = conversation_rows.find(state, user_id, peer_id, group_id)
+            response.conversations.add(peer_id=peer_id or None, group_id=group_id or None, settings=settings)
+        return response
 
     async def ListHistory(
         self, request: history_pb2.ListHistoryRequest, _context: Context

@@ -869,7 +869,10 @@ type EraseUserResponse struct {
 	// ID to pass to GetErasure, or 0 if there was nothing to erase.
 	ErasureId uint64 `protobuf:"varint,3,opt,name=erasure_id,json=erasureId,proto3" json:"erasure_id,omitempty"`
 	// Number of rows deleted.
-	RemovedRows   uint32 `protobuf:"varint,4,opt,name=removed_rows,json=removedRows,proto3" json:"removed_rows,omitempty"`
+	RemovedRows uint32 `protobuf:"varint,4,opt,name=removed_rows,json=removedRows,proto3" json:"removed_rows,omitempty"`
+	// JWTs of the user that were issued up to this time are refused. Unset without a JWT issuer, and
+	// below feature level 3.
+	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -930,6 +933,13 @@ func (x *EraseUserResponse) GetRemovedRows() uint32 {
 		return x.RemovedRows
 	}
 	return 0
+}
+
+func (x *EraseUserResponse) GetRevokeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RevokeTime
+	}
+	return nil
 }
 
 // Request for GetErasure.
@@ -1601,13 +1611,15 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xa2\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xdf\x01\n" +
 	"\x11EraseUserResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x1d\n" +
 	"\n" +
 	"erasure_id\x18\x03 \x01(\x04R\terasureId\x12!\n" +
-	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\"z\n" +
+	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\x12;\n" +
+	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"revokeTime\"z\n" +
 	"\x11GetErasureRequest\x12\x1d\n" +
 	"\n" +
 	"erasure_id\x18\x01 \x01(\x04R\terasureId\x12F\n" +
@@ -1758,41 +1770,42 @@ var file_kvraft_v1_admin_proto_depIdxs = []int32{
 	22, // 15: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
 	24, // 16: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
 	22, // 17: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 18: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
-	22, // 19: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 20: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
-	25, // 21: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
-	25, // 22: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
-	22, // 23: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	21, // 24: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
-	26, // 25: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
-	22, // 26: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	20, // 27: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
-	25, // 28: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	0,  // 29: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
-	10, // 30: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
-	12, // 31: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
-	14, // 32: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
-	6,  // 33: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
-	8,  // 34: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
-	2,  // 35: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
-	4,  // 36: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
-	16, // 37: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
-	18, // 38: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
-	11, // 39: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
-	13, // 40: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
-	15, // 41: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
-	7,  // 42: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
-	9,  // 43: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
-	3,  // 44: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
-	5,  // 45: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
-	17, // 46: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
-	19, // 47: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
-	39, // [39:48] is the sub-list for method output_type
-	30, // [30:39] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	25, // 18: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	25, // 19: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
+	22, // 20: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
+	25, // 21: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
+	25, // 22: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
+	25, // 23: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
+	22, // 24: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	21, // 25: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
+	26, // 26: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
+	22, // 27: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	20, // 28: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
+	25, // 29: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	0,  // 30: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
+	10, // 31: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
+	12, // 32: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
+	14, // 33: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
+	6,  // 34: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
+	8,  // 35: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
+	2,  // 36: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
+	4,  // 37: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
+	16, // 38: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
+	18, // 39: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
+	11, // 40: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
+	13, // 41: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
+	15, // 42: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
+	7,  // 43: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
+	9,  // 44: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
+	3,  // 45: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
+	5,  // 46: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
+	17, // 47: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
+	19, // 48: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
+	40, // [40:49] is the sub-list for method output_type
+	31, // [31:40] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_admin_proto_init() }

@@ -1,4 +1,4 @@
-// Conversation history, read markers and unread counts.
+// Conversation history, read markers, unread counts and the settings of conversations.
 //
 // A message sent with `keep_history` is stored in its conversation, independently of the device
 // queues. Its position there is its revision, as in `Delivery.revision` and in the header of the
@@ -1059,6 +1059,250 @@ func (x *ListHistoryResponse) GetNextPageToken() string {
 	return ""
 }
 
+// Request for ListConversationSettings.
+type ListConversationSettingsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// Maximum items per page, 1 to 1,000 (default 50).
+	PageSize uint32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// `next_page_token` from the previous page, or empty for the first page.
+	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Read consistency (default LINEARIZABLE).
+	Consistency Consistency `protobuf:"varint,4,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
+	// Minimum revision to wait for with AT_LEAST consistency.
+	MinRevision   uint64 `protobuf:"varint,5,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConversationSettingsRequest) Reset() {
+	*x = ListConversationSettingsRequest{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConversationSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConversationSettingsRequest) ProtoMessage() {}
+
+func (x *ListConversationSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConversationSettingsRequest.ProtoReflect.Descriptor instead.
+func (*ListConversationSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListConversationSettingsRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *ListConversationSettingsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListConversationSettingsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListConversationSettingsRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+func (x *ListConversationSettingsRequest) GetMinRevision() uint64 {
+	if x != nil {
+		return x.MinRevision
+	}
+	return 0
+}
+
+// Response from ListConversationSettings.
+type ListConversationSettingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the state read.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The conversations on this page.
+	Conversations []*ListConversationSettingsResponse_Item `protobuf:"bytes,2,rep,name=conversations,proto3" json:"conversations,omitempty"`
+	// Token for the next page, or empty on the last page.
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConversationSettingsResponse) Reset() {
+	*x = ListConversationSettingsResponse{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConversationSettingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConversationSettingsResponse) ProtoMessage() {}
+
+func (x *ListConversationSettingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConversationSettingsResponse.ProtoReflect.Descriptor instead.
+func (*ListConversationSettingsResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListConversationSettingsResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ListConversationSettingsResponse) GetConversations() []*ListConversationSettingsResponse_Item {
+	if x != nil {
+		return x.Conversations
+	}
+	return nil
+}
+
+func (x *ListConversationSettingsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// The settings of one conversation.
+type ListConversationSettingsResponse_Item struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The other side of the conversation.
+	//
+	// Types that are valid to be assigned to Conversation:
+	//
+	//	*ListConversationSettingsResponse_Item_PeerId
+	//	*ListConversationSettingsResponse_Item_GroupId
+	Conversation isListConversationSettingsResponse_Item_Conversation `protobuf_oneof:"conversation"`
+	// The settings.
+	Settings      *ConversationSettings `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConversationSettingsResponse_Item) Reset() {
+	*x = ListConversationSettingsResponse_Item{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConversationSettingsResponse_Item) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConversationSettingsResponse_Item) ProtoMessage() {}
+
+func (x *ListConversationSettingsResponse_Item) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConversationSettingsResponse_Item.ProtoReflect.Descriptor instead.
+func (*ListConversationSettingsResponse_Item) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{12, 0}
+}
+
+func (x *ListConversationSettingsResponse_Item) GetConversation() isListConversationSettingsResponse_Item_Conversation {
+	if x != nil {
+		return x.Conversation
+	}
+	return nil
+}
+
+func (x *ListConversationSettingsResponse_Item) GetPeerId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*ListConversationSettingsResponse_Item_PeerId); ok {
+			return x.PeerId
+		}
+	}
+	return ""
+}
+
+func (x *ListConversationSettingsResponse_Item) GetGroupId() string {
+	if x != nil {
+		if x, ok := x.Conversation.(*ListConversationSettingsResponse_Item_GroupId); ok {
+			return x.GroupId
+		}
+	}
+	return ""
+}
+
+func (x *ListConversationSettingsResponse_Item) GetSettings() *ConversationSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+type isListConversationSettingsResponse_Item_Conversation interface {
+	isListConversationSettingsResponse_Item_Conversation()
+}
+
+type ListConversationSettingsResponse_Item_PeerId struct {
+	// ID of the other user.
+	PeerId string `protobuf:"bytes,1,opt,name=peer_id,json=peerId,proto3,oneof"`
+}
+
+type ListConversationSettingsResponse_Item_GroupId struct {
+	// ID of the group.
+	GroupId string `protobuf:"bytes,2,opt,name=group_id,json=groupId,proto3,oneof"`
+}
+
+func (*ListConversationSettingsResponse_Item_PeerId) isListConversationSettingsResponse_Item_Conversation() {
+}
+
+func (*ListConversationSettingsResponse_Item_GroupId) isListConversationSettingsResponse_Item_Conversation() {
+}
+
 var File_kvraft_v1_history_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_history_proto_rawDesc = "" +
@@ -1135,11 +1379,27 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x13ListHistoryResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +
 	"\aentries\x18\x02 \x03(\v2\x17.kvraft.v1.HistoryEntryR\aentries\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken*t\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xd3\x01\n" +
+	"\x1fListConversationSettingsRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
+	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x03 \x01(\tR\tpageToken\x128\n" +
+	"\vconsistency\x18\x04 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
+	"\fmin_revision\x18\x05 \x01(\x04R\vminRevision\"\xe3\x02\n" +
+	" ListConversationSettingsResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12V\n" +
+	"\rconversations\x18\x02 \x03(\v20.kvraft.v1.ListConversationSettingsResponse.ItemR\rconversations\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x1a\x8b\x01\n" +
+	"\x04Item\x12\x19\n" +
+	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
+	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +
+	"\bsettings\x18\x03 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
+	"\fconversation*t\n" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +
-	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\x99\x05\n" +
+	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\xb6\a\n" +
 	"\x0eHistoryService\x12t\n" +
 	"\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12n\n" +
@@ -1152,7 +1412,11 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02\x12s\n" +
 	"\x11ClearConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x02(\x03B3\n" +
+	"\auser_id\x18\x02 \x02(\x03\x12\x8e\x01\n" +
+	"\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x02 \x01(\x03\x12\x89\x01\n" +
+	"\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x01(\x03\x90\x02\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
 
 var (
@@ -1168,65 +1432,78 @@ func file_kvraft_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_kvraft_v1_history_proto_goTypes = []any{
-	(HistoryDirection)(0),             // 0: kvraft.v1.HistoryDirection
-	(*HistoryEntry)(nil),              // 1: kvraft.v1.HistoryEntry
-	(*Conversation)(nil),              // 2: kvraft.v1.Conversation
-	(*ReadMarker)(nil),                // 3: kvraft.v1.ReadMarker
-	(*ListConversationsRequest)(nil),  // 4: kvraft.v1.ListConversationsRequest
-	(*ListConversationsResponse)(nil), // 5: kvraft.v1.ListConversationsResponse
-	(*GetConversationRequest)(nil),    // 6: kvraft.v1.GetConversationRequest
-	(*GetConversationResponse)(nil),   // 7: kvraft.v1.GetConversationResponse
-	(*GetUnreadTotalRequest)(nil),     // 8: kvraft.v1.GetUnreadTotalRequest
-	(*GetUnreadTotalResponse)(nil),    // 9: kvraft.v1.GetUnreadTotalResponse
-	(*ListHistoryRequest)(nil),        // 10: kvraft.v1.ListHistoryRequest
-	(*ListHistoryResponse)(nil),       // 11: kvraft.v1.ListHistoryResponse
-	(*Message)(nil),                   // 12: kvraft.v1.Message
-	(*timestamppb.Timestamp)(nil),     // 13: google.protobuf.Timestamp
-	(*ConversationSettings)(nil),      // 14: kvraft.v1.ConversationSettings
-	(Consistency)(0),                  // 15: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),            // 16: kvraft.v1.ResponseHeader
-	(*MarkReadRequest)(nil),           // 17: kvraft.v1.MarkReadRequest
-	(*ClearConversationRequest)(nil),  // 18: kvraft.v1.ClearConversationRequest
-	(*MarkReadResponse)(nil),          // 19: kvraft.v1.MarkReadResponse
-	(*ClearConversationResponse)(nil), // 20: kvraft.v1.ClearConversationResponse
+	(HistoryDirection)(0),                         // 0: kvraft.v1.HistoryDirection
+	(*HistoryEntry)(nil),                          // 1: kvraft.v1.HistoryEntry
+	(*Conversation)(nil),                          // 2: kvraft.v1.Conversation
+	(*ReadMarker)(nil),                            // 3: kvraft.v1.ReadMarker
+	(*ListConversationsRequest)(nil),              // 4: kvraft.v1.ListConversationsRequest
+	(*ListConversationsResponse)(nil),             // 5: kvraft.v1.ListConversationsResponse
+	(*GetConversationRequest)(nil),                // 6: kvraft.v1.GetConversationRequest
+	(*GetConversationResponse)(nil),               // 7: kvraft.v1.GetConversationResponse
+	(*GetUnreadTotalRequest)(nil),                 // 8: kvraft.v1.GetUnreadTotalRequest
+	(*GetUnreadTotalResponse)(nil),                // 9: kvraft.v1.GetUnreadTotalResponse
+	(*ListHistoryRequest)(nil),                    // 10: kvraft.v1.ListHistoryRequest
+	(*ListHistoryResponse)(nil),                   // 11: kvraft.v1.ListHistoryResponse
+	(*ListConversationSettingsRequest)(nil),       // 12: kvraft.v1.ListConversationSettingsRequest
+	(*ListConversationSettingsResponse)(nil),      // 13: kvraft.v1.ListConversationSettingsResponse
+	(*ListConversationSettingsResponse_Item)(nil), // 14: kvraft.v1.ListConversationSettingsResponse.Item
+	(*Message)(nil),                               // 15: kvraft.v1.Message
+	(*timestamppb.Timestamp)(nil),                 // 16: google.protobuf.Timestamp
+	(*ConversationSettings)(nil),                  // 17: kvraft.v1.ConversationSettings
+	(Consistency)(0),                              // 18: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),                        // 19: kvraft.v1.ResponseHeader
+	(*MarkReadRequest)(nil),                       // 20: kvraft.v1.MarkReadRequest
+	(*ClearConversationRequest)(nil),              // 21: kvraft.v1.ClearConversationRequest
+	(*UpdateConversationSettingsRequest)(nil),     // 22: kvraft.v1.UpdateConversationSettingsRequest
+	(*MarkReadResponse)(nil),                      // 23: kvraft.v1.MarkReadResponse
+	(*ClearConversationResponse)(nil),             // 24: kvraft.v1.ClearConversationResponse
+	(*UpdateConversationSettingsResponse)(nil),    // 25: kvraft.v1.UpdateConversationSettingsResponse
 }
 var file_kvraft_v1_history_proto_depIdxs = []int32{
-	12, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
-	13, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
+	15, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
+	16, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
 	1,  // 2: kvraft.v1.Conversation.last_entry:type_name -> kvraft.v1.HistoryEntry
-	14, // 3: kvraft.v1.Conversation.settings:type_name -> kvraft.v1.ConversationSettings
-	15, // 4: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
-	16, // 5: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	17, // 3: kvraft.v1.Conversation.settings:type_name -> kvraft.v1.ConversationSettings
+	18, // 4: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
+	19, // 5: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 6: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
-	15, // 7: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
-	16, // 8: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	18, // 7: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
+	19, // 8: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 9: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
 	3,  // 10: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
-	15, // 11: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
-	16, // 12: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
+	18, // 11: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
+	19, // 12: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
 	0,  // 13: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
-	15, // 14: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
-	16, // 15: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	18, // 14: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
+	19, // 15: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 16: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
-	4,  // 17: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
-	6,  // 18: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
-	8,  // 19: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
-	10, // 20: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
-	17, // 21: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
-	18, // 22: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
-	5,  // 23: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
-	7,  // 24: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
-	9,  // 25: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
-	11, // 26: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
-	19, // 27: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
-	20, // 28: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
-	23, // [23:29] is the sub-list for method output_type
-	17, // [17:23] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	18, // 17: kvraft.v1.ListConversationSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
+	19, // 18: kvraft.v1.ListConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	14, // 19: kvraft.v1.ListConversationSettingsResponse.conversations:type_name -> kvraft.v1.ListConversationSettingsResponse.Item
+	17, // 20: kvraft.v1.ListConversationSettingsResponse.Item.settings:type_name -> kvraft.v1.ConversationSettings
+	4,  // 21: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
+	6,  // 22: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
+	8,  // 23: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
+	10, // 24: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
+	20, // 25: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
+	21, // 26: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
+	22, // 27: kvraft.v1.HistoryService.UpdateConversationSettings:input_type -> kvraft.v1.UpdateConversationSettingsRequest
+	12, // 28: kvraft.v1.HistoryService.ListConversationSettings:input_type -> kvraft.v1.ListConversationSettingsRequest
+	5,  // 29: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
+	7,  // 30: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
+	9,  // 31: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
+	11, // 32: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
+	23, // 33: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
+	24, // 34: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
+	25, // 35: kvraft.v1.HistoryService.UpdateConversationSettings:output_type -> kvraft.v1.UpdateConversationSettingsResponse
+	13, // 36: kvraft.v1.HistoryService.ListConversationSettings:output_type -> kvraft.v1.ListConversationSettingsResponse
+	29, // [29:37] is the sub-list for method output_type
+	21, // [21:29] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_history_proto_init() }
@@ -1249,13 +1526,17 @@ func file_kvraft_v1_history_proto_init() {
 		(*ListHistoryRequest_PeerId)(nil),
 		(*ListHistoryRequest_GroupId)(nil),
 	}
+	file_kvraft_v1_history_proto_msgTypes[13].OneofWrappers = []any{
+		(*ListConversationSettingsResponse_Item_PeerId)(nil),
+		(*ListConversationSettingsResponse_Item_GroupId)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_history_proto_rawDesc), len(file_kvraft_v1_history_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,4 +1,4 @@
-// Conversation history, read markers and unread counts.
+// Conversation history, read markers, unread counts and the settings of conversations.
 //
 // A message sent with `keep_history` is stored in its conversation, independently of the device
 // queues. Its position there is its revision, as in `Delivery.revision` and in the header of the
@@ -25,12 +25,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	HistoryService_ListConversations_FullMethodName = "/kvraft.v1.HistoryService/ListConversations"
-	HistoryService_GetConversation_FullMethodName   = "/kvraft.v1.HistoryService/GetConversation"
-	HistoryService_GetUnreadTotal_FullMethodName    = "/kvraft.v1.HistoryService/GetUnreadTotal"
-	HistoryService_ListHistory_FullMethodName       = "/kvraft.v1.HistoryService/ListHistory"
-	HistoryService_MarkRead_FullMethodName          = "/kvraft.v1.HistoryService/MarkRead"
-	HistoryService_ClearConversation_FullMethodName = "/kvraft.v1.HistoryService/ClearConversation"
+	HistoryService_ListConversations_FullMethodName          = "/kvraft.v1.HistoryService/ListConversations"
+	HistoryService_GetConversation_FullMethodName            = "/kvraft.v1.HistoryService/GetConversation"
+	HistoryService_GetUnreadTotal_FullMethodName             = "/kvraft.v1.HistoryService/GetUnreadTotal"
+	HistoryService_ListHistory_FullMethodName                = "/kvraft.v1.HistoryService/ListHistory"
+	HistoryService_MarkRead_FullMethodName                   = "/kvraft.v1.HistoryService/MarkRead"
+	HistoryService_ClearConversation_FullMethodName          = "/kvraft.v1.HistoryService/ClearConversation"
+	HistoryService_UpdateConversationSettings_FullMethodName = "/kvraft.v1.HistoryService/UpdateConversationSettings"
+	HistoryService_ListConversationSettings_FullMethodName   = "/kvraft.v1.HistoryService/ListConversationSettings"
 )
 
 // HistoryServiceClient is the client API for HistoryService service.
@@ -61,6 +63,14 @@ type HistoryServiceClient interface {
 	// usual. The user's other devices receive a `cleared` event. Clearing a conversation without
 	// history succeeds.
 	ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error)
+	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
+	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
+	// `disappear_after` requires that the peer exists, and muting a group that the user is a member.
+	// Exceeding 10,000 conversations returns RESOURCE_EXHAUSTED with reason TOO_MANY_SETTINGS.
+	UpdateConversationSettings(ctx context.Context, in *UpdateConversationSettingsRequest, opts ...grpc.CallOption) (*UpdateConversationSettingsResponse, error)
+	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
+	// is muted only by `Contact.mute_until` is listed by ListContacts instead.
+	ListConversationSettings(ctx context.Context, in *ListConversationSettingsRequest, opts ...grpc.CallOption) (*ListConversationSettingsResponse, error)
 }
 
 type historyServiceClient struct {
@@ -131,6 +141,26 @@ func (c *historyServiceClient) ClearConversation(ctx context.Context, in *ClearC
 	return out, nil
 }
 
+func (c *historyServiceClient) UpdateConversationSettings(ctx context.Context, in *UpdateConversationSettingsRequest, opts ...grpc.CallOption) (*UpdateConversationSettingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateConversationSettingsResponse)
+	err := c.cc.Invoke(ctx, HistoryService_UpdateConversationSettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *historyServiceClient) ListConversationSettings(ctx context.Context, in *ListConversationSettingsRequest, opts ...grpc.CallOption) (*ListConversationSettingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListConversationSettingsResponse)
+	err := c.cc.Invoke(ctx, HistoryService_ListConversationSettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HistoryServiceServer is the server API for HistoryService service.
 // All implementations must embed UnimplementedHistoryServiceServer
 // for forward compatibility.
@@ -159,6 +189,14 @@ type HistoryServiceServer interface {
 	// usual. The user's other devices receive a `cleared` event. Clearing a conversation without
 	// history succeeds.
 	ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error)
+	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
+	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
+	// `disappear_after` requires that the peer exists, and muting a group that the user is a member.
+	// Exceeding 10,000 conversations returns RESOURCE_EXHAUSTED with reason TOO_MANY_SETTINGS.
+	UpdateConversationSettings(context.Context, *UpdateConversationSettingsRequest) (*UpdateConversationSettingsResponse, error)
+	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
+	// is muted only by `Contact.mute_until` is listed by ListContacts instead.
+	ListConversationSettings(context.Context, *ListConversationSettingsRequest) (*ListConversationSettingsResponse, error)
 	mustEmbedUnimplementedHistoryServiceServer()
 }
 
@@ -186,6 +224,12 @@ func (UnimplementedHistoryServiceServer) MarkRead(context.Context, *MarkReadRequ
 }
 func (UnimplementedHistoryServiceServer) ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClearConversation not implemented")
+}
+func (UnimplementedHistoryServiceServer) UpdateConversationSettings(context.Context, *UpdateConversationSettingsRequest) (*UpdateConversationSettingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateConversationSettings not implemented")
+}
+func (UnimplementedHistoryServiceServer) ListConversationSettings(context.Context, *ListConversationSettingsRequest) (*ListConversationSettingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListConversationSettings not implemented")
 }
 func (UnimplementedHistoryServiceServer) mustEmbedUnimplementedHistoryServiceServer() {}
 func (UnimplementedHistoryServiceServer) testEmbeddedByValue()                        {}
@@ -316,6 +360,42 @@ func _HistoryService_ClearConversation_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HistoryService_UpdateConversationSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateConversationSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServiceServer).UpdateConversationSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HistoryService_UpdateConversationSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServiceServer).UpdateConversationSettings(ctx, req.(*UpdateConversationSettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _HistoryService_ListConversationSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListConversationSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServiceServer).ListConversationSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HistoryService_ListConversationSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServiceServer).ListConversationSettings(ctx, req.(*ListConversationSettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // HistoryService_ServiceDesc is the grpc.ServiceDesc for HistoryService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -346,6 +426,14 @@ var HistoryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClearConversation",
 			Handler:    _HistoryService_ClearConversation_Handler,
+		},
+		{
+			MethodName: "UpdateConversationSettings",
+			Handler:    _HistoryService_UpdateConversationSettings_Handler,
+		},
+		{
+			MethodName: "ListConversationSettings",
+			Handler:    _HistoryService_ListConversationSettings_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

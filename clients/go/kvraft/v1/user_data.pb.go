@@ -929,7 +929,7 @@ type UserDataCommand_AcknowledgePushEntries struct {
 }
 
 type UserDataCommand_UpdateConversationSettings struct {
-	// Runs SettingsService.UpdateConversationSettings.
+	// Runs HistoryService.UpdateConversationSettings.
 	UpdateConversationSettings *UpdateConversationSettingsRequest `protobuf:"bytes,68,opt,name=update_conversation_settings,json=updateConversationSettings,proto3,oneof"`
 }
 
@@ -2334,7 +2334,7 @@ type UserDataResponse_AcknowledgePushEntries struct {
 }
 
 type UserDataResponse_UpdateConversationSettings struct {
-	// Result of SettingsService.UpdateConversationSettings.
+	// Result of HistoryService.UpdateConversationSettings.
 	UpdateConversationSettings *UpdateConversationSettingsResponse `protobuf:"bytes,68,opt,name=update_conversation_settings,json=updateConversationSettings,proto3,oneof"`
 }
 
