@@ -10,7 +10,7 @@ import pytest
 from kvraft.machine.users.accounts import conversation_settings
 from kvraft.machine.users.core import conversation_rows
 from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users.settings_service import SettingsServicer
+from kvraft.rpc.users.history_service import HistoryServicer
 from kvraft.v1 import admin_pb2, history_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.differential.cluster import Serving
@@ -85,7 +85,7 @@ async def test_settings_are_listed_in_pages(chat: Chat) -> None:
     await disappear(chat, BOB, CY, 0)
     await chat.site.move(BOB, 2)
     serving = Serving(chat.site.node(2))
-    servicer = SettingsServicer(serving, ResponseHeaders(serving, cluster_id=1))
+    servicer = HistoryServicer(serving, ResponseHeaders(serving, cluster_id=1))
     request, listed = history_pb2.ListConversationSettingsRequest(user_id=BOB, page_size=1), []
     while request.page_token or not listed:
         response = await servicer.ListConversationSettings(request, None)
