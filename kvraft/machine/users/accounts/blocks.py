@@ -7,15 +7,18 @@ after it in the log, wherever the sender and the recipient are connected.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from kvraft.api.limits import BLOCKED_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys
-from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import purges
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 
@@ -51,8 +54,11 @@ def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_
 
 
 @command("block_user")
-def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> contact_pb2.BlockUserResponse | Failed:
-    """Blocks a user, or changes the scope of a block and keeps its time."""
+def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
+    """Blocks a user, or changes the scope of a block and keeps its time. Cancels what they have scheduled."""
+    cancels = space.level >= features.MESSAGE_LIFETIME
+    if cancels:
+        yield purges.cancellation_work(space.state, request.user_id)
     found = find_user(space.state, request.user_id)
     if found is None:
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
@@ -74,6 +80,10 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> contact_pb
             return contact_pb2.BlockUserResponse()
         blocked.scope = wanted
     space.put(row_key, blocked.SerializeToString(deterministic=True), previous)
+    if cancels:
+        yield from purges.cancel_scheduled(
+            space, request.user_id, partial(rejects, space.state, request.user_id)
+        )
     return contact_pb2.BlockUserResponse()
 
 

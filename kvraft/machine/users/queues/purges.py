@@ -1,15 +1,20 @@
-"""Purging empties a queue. Its sequence numbers continue."""
+"""Purging empties a queue, or removes some of its scheduled messages. Its sequence numbers continue."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+
 from kvraft.api.reasons import Reason
+from kvraft.machine import work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import Steps, command
-from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.core.rows import devices_of, has_device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 
@@ -36,3 +41,27 @@ def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
         queue.set_deadline(dead_letters.expire(space, queue))
         queue.close()
     return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)
+
+
+def cancellation_work(state: StateReader, user_id: str) -> int:
+    """Returns the work to announce before `cancel_scheduled` (`registry.Steps`)."""
+    rows = (queues.find(state, *device) for device in devices_of(state, user_id))
+    return sum(queues.work_of(row) for row in rows if row.scheduled)
+
+
+def cancel_scheduled(
+    space: UserSpace, user_id: str, is_cancelled: Callable[[message_pb2.Message], bool]
+) -> Iterator[int]:
+    """Removes the scheduled messages that match from all queues of a user, in steps."""
+    for device in devices_of(space.state, user_id):
+        queue = OpenQueue(space, *device)
+        if not (count := queue.row.scheduled):
+            continue
+        for row_key, row in queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key)):
+            entry = EntryRow.decode(row)
+            space.looked_at += 2 + entry.size_bytes // work.PAGE_BYTES
+            if is_cancelled(queues.message_of(space.state, entry)):
+                queue.release(queue.unschedule(row_key, row))
+            yield 0
+        if queue.row.scheduled < count:
+            queue.close()
