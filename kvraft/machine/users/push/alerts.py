@@ -18,6 +18,7 @@ from kvraft.machine.users.queues import missed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2, push_pb2
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS, BlockedUser
 from kvraft.v1.message_pb2 import Message
 
 Alert = push_pb2.PushEntry.Alert
@@ -93,7 +94,16 @@ def _newest_unread(
 
 def _may_alert(space: UserSpace, user_id: str, message: Message) -> bool:
     is_gone = 0 < message.disappear_time.ToMilliseconds() <= space.clock_ms
-    return message.content_type not in _SILENT and message.sender_id != user_id and not is_gone
+    if message.content_type in _SILENT or message.sender_id == user_id or is_gone:
+        return False
+    return not _is_blocked(space.state, user_id, message)
+
+
+def _is_blocked(state: StateReader, user_id: str, message: Message) -> bool:
+    row = state.get(keys.blocked_key(user_id, message.sender_id))
+    if row is None:
+        return False
+    return not message.group_id or BlockedUser.FromString(row).scope == BLOCK_SCOPE_DIRECT_AND_GROUPS
 
 
 def _alert_of(message: Message, revision: int) -> Alert:
@@ -186,8 +196,9 @@ def completed(state: StateReader, entry: push_pb2.PushEntry) -> push_pb2.PushEnt
     if entry.alert.group_id and not entry.alert.message_id:
         log = history_rows.group_log(entry.alert.group_id)
         found = conversations.find_entry(state, log, entry.alert.revision)
+        exact.ClearField("alert")
         if found is not None and found.kind == history_rows.MESSAGE:
-            exact.alert.CopyFrom(_alert_of(Message.FromString(found.message), found.revision))
-        else:
-            exact.ClearField("alert")
+            message = Message.FromString(found.message)
+            if not _is_blocked(state, entry.user_id, message):
+                exact.alert.CopyFrom(_alert_of(message, found.revision))
     return exact

@@ -215,3 +215,19 @@ def test_a_message_that_a_full_queue_missed_alerts_once(monkeypatch: pytest.Monk
     assert store.notify() == ("", 2)
     store.read(store.say("seen"), peer_id="ada")
     assert store.notify() == ("", 1)
+
+
+@pytest.mark.parametrize("is_queued", [True, False])
+@pytest.mark.parametrize(("groups", "announced"), [(False, "group"), (True, "earlier")])
+def test_a_sender_who_has_been_blocked_since_causes_no_alert(
+    monkeypatch: pytest.MonkeyPatch, groups: bool, announced: str, is_queued: bool
+) -> None:
+    phones = Phones()
+    phones.say("earlier", "cy")
+    if not is_queued:
+        monkeypatch.setattr(queues, "MESSAGES_MAX", 1)
+    phones.say("group", group_id="g")
+    phones.say("direct")
+    phones.block("bob", "ada", groups=groups)
+    monkeypatch.undo()
+    assert phones.notify()[0] == announced
