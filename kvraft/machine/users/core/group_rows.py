@@ -14,9 +14,9 @@ from kvraft.v1 import group_pb2
 FIELDS = ("title", "data")
 """The fields that an update without a mask sets."""
 CONTROLS = ("admins_only", "disappear_after")
-"""The options of feature level 3."""
+"""The options of feature level 3. An update without a mask applies those that are set."""
 OPTIONS = ("membership_events", "history_retention", *CONTROLS)
-"""The fields that an update sets only if its mask names them."""
+"""The other fields that a mask can name."""
 
 MEMBER, ADMIN, OWNER = (
     group_pb2.GROUP_ROLE_MEMBER,

@@ -6,7 +6,7 @@ Group roles are checked here and not at admission, because they may change while
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from kvraft.api.limits import MEMBERS_MAX
@@ -75,7 +75,9 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
         return Failed(Reason.ETAG_MISMATCH)
     before = group_pb2.Group()
     before.CopyFrom(group)
-    settings.copy_fields(request.group, group, request.update_mask.paths or group_rows.FIELDS)
+    settings.copy_fields(
+        request.group, group, request.update_mask.paths or _default_paths(space, request.group)
+    )
     changed = [
         name
         for name in (*group_rows.FIELDS, *group_rows.OPTIONS)
@@ -91,6 +93,15 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
         change = memberships.Update(fields=changed, title=group.title if "title" in changed else "")
         yield from announce(space, group, request.actor_id, change)
     return group_pb2.UpdateGroupResponse(group=group)
+
+
+def _default_paths(space: UserSpace, group: group_pb2.Group) -> Sequence[str]:
+    """Returns the fields that an update without a mask sets."""
+    given = [field.name for field, _ in group.ListFields()]
+    controls = [name for name in group_rows.CONTROLS if name in given]
+    if not controls or space.level < features.CONVERSATION_CONTROLS:
+        return group_rows.FIELDS
+    return [*group_rows.FIELDS, *controls] if group.title or group.data else controls
 
 
 @command("delete_group", work=MEMBERS_MAX)

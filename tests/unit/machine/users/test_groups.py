@@ -16,6 +16,7 @@ from kvraft.machine.users.core import group_rows, keys
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.groups import group_commands, memberships
 from kvraft.v1 import admin_pb2, group_pb2, session_pb2
+from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.machine.users.user_store import START_MS, UserStore
 
 MEMBER, ADMIN, OWNER = (
@@ -434,3 +435,20 @@ def test_a_batch_does_no_more_than_can_be_answered() -> None:
     done = [each.result for each in answer.result.answers if isinstance(each.result, UserDataResult)]
     assert 100 < len(done) < 130
     assert answer.result.answers[-1].result == Failed(Reason.TOO_MUCH_WORK, LIST_WORK_MAX)
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"admins_only": True}, ("Team", b"d", True, 60)),
+        ({"disappear_after": {"seconds": 5}}, ("Team", b"d", False, 5)),
+        ({"title": "New", "admins_only": True}, ("New", b"", True, 60)),
+        ({}, ("", b"", False, 60)),
+    ],
+)
+def test_an_update_without_a_mask_applies_the_controls_that_are_set(fields, expected) -> None:
+    store = MessageStore()
+    group = {"group_id": "g", "title": "Team", "data": b"d", "disappear_after": {"seconds": 60}}
+    store.do("create_group", group_pb2.CreateGroupRequest(group=group, owner_id="ada"))
+    after = store.do("update_group", group_pb2.UpdateGroupRequest(group={"group_id": "g"} | fields)).group
+    assert (after.title, after.data, after.admins_only, after.disappear_after.seconds) == expected
