@@ -97,6 +97,8 @@ def end_options(command: Callable[..., None]) -> Callable[..., None]:
             if until is not None:
                 raise click.UsageError("specify --until or --for, not both")
             until = datetime.now(UTC) + timedelta(seconds=duration_s)
+        elif until is not None and until <= datetime.now(UTC):
+            raise click.UsageError(f"--until {time_text(until)} is in the past")
         command(*arguments, until=until, **options)
 
     return with_end

@@ -1,5 +1,7 @@
 """A change feed worker that keeps an SQLite full-text index of the conversation history.
 
+The four kvctl commands need an admin token; the worker uses the token that they create.
+
     kvctl change subscribe search --payloads
     kvctl role set indexer write:change-feed read:users:
     kvctl principal set indexer indexer

@@ -42,6 +42,7 @@ def run(served: Served) -> Run:
 def test_suspension(run: Run) -> None:
     assert "specify --until or --for" in run("user suspend eve", 2)
     assert "not both" in run("user suspend eve --for 1h --until 2099-01-01T00:00Z", 2)
+    assert "is in the past" in run("user suspend eve --until 2020-01-01T00:00Z", 2)
     run("user suspend nobody --for 1h", 1)
 
     earliest = datetime.now(UTC) + timedelta(days=7, seconds=-1)
@@ -108,9 +109,18 @@ def test_a_moderator_deletes_a_message(run: Run) -> None:
     assert events == ["<deleted m1 by ann>", "<deleted m2>"]
 
 
+def test_the_limits_of_a_subscription_take_units(run: Run) -> None:
+    run("change subscribe units --max-age 2d --max-bytes 2GiB")
+    (row,) = [each.split() for each in run("change list").splitlines()[1:]]
+    assert {"172800s", "2147483648"} <= set(row)
+    run("change subscribe units --max-bytes 0", 2)
+    run("change unsubscribe units")
+
+
 def test_muting_and_disappearing_messages(run: Run) -> None:
     assert run("settings mute bob team --group") == "muted"
     run("settings mute bob ann --until 2099-01-01T00:00Z")
+    assert "is in the past" in run("settings mute bob ann --until 2020-01-01T00:00Z", 2)
     run("settings disappear bob ann 7d")
     both = "muted until 2099-01-01T00:00:00+00:00; messages disappear after 7d"
     assert run("settings list bob").splitlines()[1:] == ["team muted", f"ann {both}"]

@@ -13,6 +13,7 @@ from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each, warn
 from kvctl.parameters import POSITIVE, Seconds
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.units import SIZE, Duration
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE_S_MAX
 from kvraft.api.shards import SHARDS
 
@@ -58,15 +59,15 @@ def change() -> None:
 @click.option(
     "--max-age",
     "max_age_s",
-    type=Seconds(at_least=1, at_most=CHANGE_AGE_MS_MAX // 1000),
-    metavar="SECONDS",
-    help="Age at which unacknowledged events are dropped (default: 7 days).",
+    type=Duration(at_most=CHANGE_AGE_MS_MAX // 1000),
+    metavar="DURATION",
+    help="Age at which unacknowledged events are dropped (default: 7d).",
 )
 @click.option(
     "--max-bytes",
-    type=POSITIVE,
-    metavar="BYTES",
-    help="Size of the backlog in each cell above which events are dropped (default: 1 GiB).",
+    type=SIZE,
+    metavar="SIZE",
+    help="Size of the backlog in each cell above which events are dropped (default: 1GiB).",
 )
 @pass_settings
 def subscribe(
@@ -84,10 +85,12 @@ def subscribe(
 
     \b
     kvctl change subscribe search --payloads
-    kvctl change subscribe cleanup --kind erasure --kind group --max-age 86400
+    kvctl change subscribe cleanup --kind erasure --kind group --max-age 1d
     """
     from kvraft.client import ChangeKind
 
+    if max_bytes == 0:
+        raise click.UsageError("--max-bytes must be greater than 0")
     with connect(settings) as client:
         result = client.changes.subscribe(
             name,
