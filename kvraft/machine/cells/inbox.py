@@ -70,7 +70,8 @@ def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bo
     if effect.HasField("change"):
         yield copies.work_ahead(space, effect.owner_ids)
     else:
-        yield work.ENDLESS if effect.HasField("erased") else work.ahead_for_queues(queues)
+        is_unbounded = effect.WhichOneof("effect") in ("erased", "cancellation")
+        yield work.ENDLESS if is_unbounded else work.ahead_for_queues(queues)
     for arrival_revision, each in _advance(space, entry, at, is_applied):
         yield from effects.receive(space, each, arrival_revision)
 

@@ -22,6 +22,7 @@
     04 <S> 02 <group> 00                        a group
     04 <S> 02 <group> 00 l <user>               its former members
     04 <S> 02 <group> 00 m <user>               its members
+    04 <S> 02 <group> 00 s <user>               those who have scheduled a message (`schedules`)
     04 <S> 03 <user> 00 <body id>               a body that queues of this user share
     04 <S> 03 <user> 00 <body id> r             its reference count
     04 <S> 04 <lease> <user> 00 <device>        the sessions of a lease

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, UNREADABLE_ROW, Report
-from kvraft.machine.users.groups import departures
+from kvraft.machine.users.groups import departures, schedules
 from kvraft.v1 import group_pb2
 
 
@@ -35,6 +35,11 @@ class GroupCheck:
             departures.decode_memberships(row)
             if not report.is_sharded and not departures.has_left(report.state, user_id, self._group_id):
                 detail = f"former member {user_id!r} has no matching row"
+                report.found(DANGLING_REFERENCE, self.subject, detail)
+        elif rest.startswith(schedules.TAG):
+            user_id = rest[1:].decode()
+            if report.state.get(keys.member_key(self._group_id, user_id)) is None:
+                detail = f"has the schedule of {user_id!r}, who is not a member"
                 report.found(DANGLING_REFERENCE, self.subject, detail)
         elif rest:
             report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")

@@ -11,14 +11,14 @@ from typing import Any
 
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
+from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import departures, memberships
+from kvraft.machine.users.groups import departures, memberships, schedules
 from kvraft.machine.users.groups.memberships import Change, announce
 from kvraft.machine.users.history import history_rows, retention
 from kvraft.storage.interfaces import StateReader
@@ -179,8 +179,10 @@ def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersReques
         space.state, group_id, without={each.user_id for each in leaving}
     ):
         return Failed(Reason.LAST_OWNER)
-    yield memberships.work_ahead(group) + (departures.removal_work(space.state, group_id) if everybody else 0)
     departed = [each.user_id for each in leaving]
+    sender_ids = schedules.senders_among(space, group_id, departed)
+    removal_work = departures.removal_work(space.state, group_id) if everybody else 0
+    yield work.ENDLESS if sender_ids else memberships.work_ahead(group) + removal_work
     for user_id in departed:
         memberships.delete_member(space, group_id, user_id)
     if everybody:
@@ -191,6 +193,7 @@ def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersReques
     kind = message_pb2.MEMBERSHIP_CHANGE_LEFT if leaves else message_pb2.MEMBERSHIP_CHANGE_REMOVED
     change = Change(change=kind, user_ids=departed)
     yield from memberships.depart(space, group, request.actor_id, change, departed)
+    yield from schedules.cancel(space, group_id, sender_ids)
     return group_pb2.RemoveGroupMembersResponse(removed=len(leaving))
 
 

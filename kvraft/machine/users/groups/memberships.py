@@ -16,7 +16,7 @@ from kvraft.machine.users.core import effects, group_rows, incarnations, keys, t
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import departures
+from kvraft.machine.users.groups import departures, schedules
 from kvraft.machine.users.history import history, history_rows, retention, versions
 from kvraft.machine.users.media import media_links
 from kvraft.storage.interfaces import StateReader
@@ -52,6 +52,7 @@ def delete_member(space: UserSpace, group_id: str, user_id: str) -> None:
     member = group_rows.member(space.state, group_id, user_id)
     assert member is not None, f"{user_id!r} is not a member of {group_id!r}"
     departures.add_to_group(space, group_id, user_id, member.join_revision)
+    schedules.forget(space, group_id, user_id)
     _delete(space, keys.member_key(group_id, user_id))
     marker = history_rows.group_log(group_id).marker(user_id)
     if space.get(marker) is not None:

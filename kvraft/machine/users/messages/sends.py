@@ -26,6 +26,7 @@ from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import schedules
 from kvraft.machine.users.history import history
 from kvraft.machine.users.media import media_shares
 from kvraft.machine.users.messages import device_payloads, disappearing, permissions
@@ -314,6 +315,8 @@ def _send_to_group(
         media_shares.attach_early(space, message, to)
         history.add_to_group(space, effect)
     yield from route.send(effect)
+    if times[0]:
+        schedules.add(space, message.group_id, message.sender_id, times[0])
     media_shares.attach(space, message, to)
     recording.sent(space, message, False, times[1])
     outcome = _SCHEDULED if times[0] else _QUEUED

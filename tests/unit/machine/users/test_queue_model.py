@@ -13,8 +13,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import due
 from kvraft.machine.users.core.keys import RESTORE_TIME
+from kvraft.machine.users.groups import departures
 from kvraft.machine.users.queues import queues
-from kvraft.v1 import message_pb2
+from kvraft.v1 import group_pb2, message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_laws
 
 QUOTA_MESSAGES = 3
@@ -137,6 +138,8 @@ class QueueMachine(RuleBasedStateMachine):
         check_laws(self.store.state)
         assert self.store.bodies() == 0
         self.store.pass_time(4 * LIFE_MS)
+        self.store.do("delete_group", group_pb2.DeleteGroupRequest(group_id="g"))
+        self.store.pass_time(departures.KEPT_MS)
         left = {key for key in self.store.rows() if not key.endswith(b"\x00")} - self.rows
         assert left <= {RESTORE_TIME}
 

@@ -32,3 +32,19 @@ def test_a_block_removes_the_scheduled_messages_that_it_covers(store, groups, le
     assert store.queue().scheduled == store.queue("bob", "tv").scheduled == len(left)
     store.settle(DAY_MS)
     assert (store.ids(), store.ids("cy")) == (["queued", *left], ["group"])
+
+
+@pytest.mark.parametrize("rejoins", [False, True])
+def test_a_departure_cancels_what_the_member_has_scheduled(store, rejoins) -> None:
+    store.send("queued", group_id="g")
+    store.send("late", deliver_time=in_days(store, 2), group_id="g")
+    store.send("early", deliver_time=in_days(store, 1), group_id="g")
+    store.send("direct", deliver_time=in_days(store, 2))
+    store.send("other", deliver_time=in_days(store, 2), group_id="g", sender_id="cy")
+    store.settle(DAY_MS)
+    store.leave("ada")
+    if rejoins:
+        store.join("ada")
+        store.send("new", deliver_time=in_days(store, 1), group_id="g")
+    store.settle(DAY_MS)
+    assert store.ids() == ["queued", "early", "direct", "other", *["new"] * rejoins]
