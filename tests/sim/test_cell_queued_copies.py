@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from kvraft.v1 import group_pb2
+from kvraft.v1 import group_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 
 
@@ -19,3 +19,23 @@ async def test_a_removal_cancels_what_the_member_has_scheduled(chat: Chat) -> No
     await asyncio.sleep(25)
     await chat.settle()
     assert [chat.site.queue(each) for each in (ANN, CY)] == [["news"], ["news"]]
+
+
+@chatting
+async def test_the_messages_of_a_deleted_group_can_be_deleted(chat: Chat) -> None:
+    await chat.create_team()
+    for name in ("1", "2", "3"):
+        await chat.send(BOB, "team", name)
+    await chat.client.write(group_pb2.DeleteGroupRequest(group_id="team"))
+    await chat.site.move("team", 1)
+    for name, actor_id in (("1", ""), ("2", BOB)):
+        request = message_pb2.DeleteMessageRequest(
+            message_id=name, sender_id=BOB, group_id="team", actor_id=actor_id
+        )
+        assert (await chat.client.write(request)).deleted
+    await chat.settle()
+    assert [_messages(chat, each) for each in (ANN, CY)] == [["3"], ["3"]]
+
+
+def _messages(chat: Chat, user_id: str) -> list[str]:
+    return [each for each in chat.site.queue(user_id) if not each.startswith("event-")]

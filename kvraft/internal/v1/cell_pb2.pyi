@@ -204,7 +204,7 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "log_floor_request", "log_floor", "group_deleted", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens")
     class MediaCopies(_message.Message):
         __slots__ = ("message", "revision", "user_ids", "group_id", "accept_ms", "logs")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -359,7 +359,6 @@ class Effect(_message.Message):
     ERASURE_FIELD_NUMBER: _ClassVar[int]
     LOG_FLOOR_REQUEST_FIELD_NUMBER: _ClassVar[int]
     LOG_FLOOR_FIELD_NUMBER: _ClassVar[int]
-    GROUP_DELETED_FIELD_NUMBER: _ClassVar[int]
     CANCELLATION_FIELD_NUMBER: _ClassVar[int]
     MEDIA_REMOVAL_FIELD_NUMBER: _ClassVar[int]
     MEDIA_PROBE_FIELD_NUMBER: _ClassVar[int]
@@ -394,7 +393,6 @@ class Effect(_message.Message):
     erasure: bool
     log_floor_request: str
     log_floor: Effect.LogFloor
-    group_deleted: str
     cancellation: Effect.Cancellation
     media_removal: Effect.MediaCopies
     media_probe: Effect.MediaCopies
@@ -405,4 +403,4 @@ class Effect(_message.Message):
     unclaim_token: Effect.TokenClaim
     release_token: Effect.TokenClaim
     claim_old_tokens: bool
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., group_deleted: _Optional[str] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ...) -> None: ...
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ...) -> None: ...

@@ -2231,8 +2231,9 @@ type DeleteMessageRequest struct {
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// ID of the user who deletes the message; empty for the application. An end user's token fills it
-	// in. In a group, the user must be a member (NOT_MEMBER) and, for another user's message, an admin
-	// or owner (NOT_ADMIN). In a direct conversation, the user must be the sender (FORBIDDEN). Needs
+	// in. In a group, the user must be a member (NOT_MEMBER), or the sender and a former member. Another
+	// user's message needs an admin or owner (NOT_ADMIN).
+	// In a direct conversation, the user must be the sender (FORBIDDEN). Needs
 	// feature level 3.
 	ActorId       string `protobuf:"bytes,8,opt,name=actor_id,json=actorId,proto3" json:"actor_id,omitempty"`
 	unknownFields protoimpl.UnknownFields

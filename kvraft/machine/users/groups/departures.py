@@ -3,21 +3,20 @@
     04 <S> 02 <group> 00 l <user>       the join and leave revision of each ended membership, oldest first
     04 <S> 01 <user> 00 l <group>       when the user's timer fires, and the last such join revision
 
-Both rows are deleted with the user or the group, or by the user's timer once every message that they received
-has expired (`memberships`).
+Both rows are deleted with the user, or by the user's timer once every message that they received has expired
+(`memberships`). They outlive the group, as its queued messages do.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator
 from itertools import islice
 
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.machine import features, work
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import effects, keys, timers
-from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
@@ -28,7 +27,7 @@ KEPT_MS = AHEAD_MS_MAX
 """The longest TTL."""
 MEMBERSHIPS_MAX = 16
 """Per group and user. Beyond it, the two oldest are merged."""
-_REMOVED_AT_ONCE = 250
+_UNPAUSED_ROWS_MAX = 250
 _PAIR = struct.Struct(">QQ")
 
 
@@ -71,34 +70,13 @@ def remove_from_group(space: UserSpace, group_id: str, user_id: str, join_revisi
     )
 
 
-def removal_work(state: StateReader, group_id: str) -> int:
-    """Returns the work to announce before `remove_all` (`registry.Steps`)."""
-    prefix = _group_key(group_id)
-    has_many = any(islice(state.scan(prefix, prefix_end(prefix)), _REMOVED_AT_ONCE, None))
-    return work.ENDLESS if has_many else 0
-
-
-def remove_all(space: UserSpace, group_id: str) -> Iterator[int]:
-    """Forgets the former members of a deleted group, in steps."""
-    start = prefix = _group_key(group_id)
-    while rows := list(islice(space.state.scan(start, prefix_end(prefix)), _REMOVED_AT_ONCE)):
-        for row in rows:
-            space.delete(*row)
-        user_ids = [keys.last_part(row_key, prefix) for row_key, _ in rows]
-        effects.send(space, group_id, user_ids, Effect(space, "group_deleted", group_id))
-        start = rows[-1][0]
-        yield 0
-
-
-@effects.handler("group_deleted")
-def _group_deleted(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
-    for user_id in user_ids:
-        if has_left(space.state, user_id, effect.body):
-            take_from_user(space, user_id, effect.body)
-
-
 def _covers(row: bytes | None, revision: int) -> bool:
     return any(joined < revision < left for joined, left in decode_memberships(row))
+
+
+def is_listed(state: StateReader, group_id: str, user_id: str) -> bool:
+    """Returns whether a group has a record of an ended membership of a user."""
+    return state.get(_group_key(group_id, user_id)) is not None
 
 
 def was_member(state: StateReader, group_id: str, user_id: str, revision: int) -> bool:
@@ -109,8 +87,9 @@ def was_member(state: StateReader, group_id: str, user_id: str, revision: int) -
 def members_at(space: UserSpace, group_id: str, revision: int) -> Generator[int, None, list[str]]:
     """Returns the users who were members at a revision and have left since, in steps, before any change.
     Some may have rejoined."""
-    yield removal_work(space.state, group_id)
     prefix, user_ids = _group_key(group_id), []
+    has_many = any(islice(space.state.scan(prefix, prefix_end(prefix)), _UNPAUSED_ROWS_MAX, None))
+    yield work.ENDLESS if has_many else 0
     for row_key, row in queues.rows_in_steps(space.state, prefix, prefix_end(prefix)):
         space.looked_at += 1
         if _covers(row, revision):

@@ -14,12 +14,16 @@ class GroupCheck:
     def __init__(self, report: Report, group_id: str) -> None:
         self.subject = f"group {group_id}"
         self._report, self._group_id = report, group_id
-        self._group = report.owner(keys.group_key(group_id), group_pb2.Group.FromString, self.subject)
+        self._group: group_pb2.Group | None = None
+        self._is_read = False
         self._members = self._owners = 0
 
     def row(self, rest: bytes, row: bytes) -> None:
         """Checks a row whose key continues with `rest` after the prefix."""
         report = self._report
+        if not self._is_read and not rest.startswith(departures.TAG):  # former members outlive the group
+            row_key, self._is_read = keys.group_key(self._group_id), True
+            self._group = report.owner(row_key, group_pb2.Group.FromString, self.subject)
         if rest.startswith(b"m"):
             user_id, member = rest[1:].decode(), group_pb2.GroupMember.FromString(row)
             self._members += 1

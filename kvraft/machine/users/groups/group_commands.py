@@ -18,7 +18,7 @@ from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import departures, memberships, schedules
+from kvraft.machine.users.groups import memberships, schedules
 from kvraft.machine.users.groups.memberships import Change, announce
 from kvraft.machine.users.history import history_rows, retention
 from kvraft.storage.interfaces import StateReader
@@ -114,7 +114,7 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
         return group
     if request.etag and request.etag != group.etag:
         return Failed(Reason.ETAG_MISMATCH)
-    yield memberships.work_ahead(group) + departures.removal_work(space.state, group.group_id)
+    yield memberships.work_ahead(group)
     departed = group_rows.member_ids(space.state, request.group_id)
     for user_id in departed:
         memberships.delete_member(space, request.group_id, user_id)
@@ -181,8 +181,7 @@ def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersReques
         return Failed(Reason.LAST_OWNER)
     departed = [each.user_id for each in leaving]
     sender_ids = schedules.senders_among(space, group_id, departed)
-    removal_work = departures.removal_work(space.state, group_id) if everybody else 0
-    yield work.ENDLESS if sender_ids else memberships.work_ahead(group) + removal_work
+    yield work.ENDLESS if sender_ids else memberships.work_ahead(group)
     for user_id in departed:
         memberships.delete_member(space, group_id, user_id)
     if everybody:

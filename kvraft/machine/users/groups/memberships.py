@@ -117,8 +117,6 @@ def depart(
     effects.send(space, group.group_id, departed, Effect(space, "left", group.group_id))
     if not is_event_first:
         yield from announce(space, group, actor_id, change, departed)
-    if space.get(keys.group_key(group.group_id)) is None:
-        yield from departures.remove_all(space, group.group_id)
 
 
 @effects.handler("left")
@@ -167,7 +165,6 @@ def _erased(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Itera
     group.member_count -= 1
     if not group.member_count:
         delete_group(space, group_id)
-        yield from departures.remove_all(space, group_id)
         recording.group_changed(space, group_id, "", Change(change=message_pb2.MEMBERSHIP_CHANGE_DELETED))
         return
     change = Change(change=message_pb2.MEMBERSHIP_CHANGE_LEFT, user_ids=[user_id])

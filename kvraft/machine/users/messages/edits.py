@@ -90,7 +90,7 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
     expire_ms = target.event_expiry(space.clock_ms) if space.level >= features.MESSAGE_LIFETIME else 0
-    if target.is_deleted or expire_ms is None:
+    if target.is_deleted or expire_ms is None or _is_cancelled(space, request, target):
         return _NOT_FOUND
     given = device_payloads.by_device(request.device_payloads)
     parties = request.user_id, request.sender_id, request.device_id
@@ -105,6 +105,13 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
 
 
+def _is_cancelled(space: UserSpace, request: Request, target: _Target) -> bool:
+    """Returns whether the sender of a scheduled group message has left since (`groups.schedules`)."""
+    if not request.group_id or not target.lifetime.due_ms:
+        return False
+    return departures.was_member(space.state, request.group_id, request.sender_id, target.revision)
+
+
 @command("delete_message", work=_work, reads=_reads, awaits=_deletion_awaits)
 def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps:
     """Deletes a message for everyone."""
@@ -116,6 +123,10 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
     elif isinstance(failed := recipients(space.state, event, []), Failed):
         return failed
     target = _locate(space, request, request.actor_id)
+    if target is None and request.group_id and space.level >= features.MESSAGE_LIFETIME:
+        target = yield from _in_deleted_group(space, request)
+        if target is None and space.state.get(keys.group_key(request.group_id)) is None:
+            return Failed(Reason.GROUP_NOT_FOUND, name=request.group_id)
     if target is None:
         is_unknown = request.user_id and space.get(keys.user_key(request.user_id)) is None
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id) if is_unknown else _NOT_FOUND
@@ -133,14 +144,15 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
 
 
 def _deletion_refusal(state: StateReader, request: message_pb2.DeleteMessageRequest) -> Failed | None:
-    """Checks the permissions of the actor. The application needs none, and the sender need not exist."""
+    """Checks the permissions of the actor. The application needs none, and the sender need not exist.
+    Neither the application nor a sender who has left needs the group to exist."""
     actor_id, group_id = request.actor_id, request.group_id
     if not group_id:
         return None if actor_id in ("", request.sender_id) else Failed(Reason.FORBIDDEN, name=actor_id)
+    if not actor_id or (actor_id == request.sender_id and departures.is_listed(state, group_id, actor_id)):
+        return None
     if state.get(keys.group_key(group_id)) is None:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
-    if not actor_id:
-        return None
     actor = group_rows.member(state, group_id, actor_id)
     if actor is None:
         return Failed(Reason.NOT_MEMBER, name=actor_id)
@@ -180,17 +192,40 @@ def _locate(space: UserSpace, request: Request, actor_id: str) -> _Target | None
     return None if _is_inherited(space, request, actor_id, target) else target
 
 
+def _in_deleted_group(
+    space: UserSpace, request: message_pb2.DeleteMessageRequest
+) -> Generator[int, None, _Target | None]:
+    """Trusts the application's revision if everyone who was a member then has left, as when a group was
+    deleted with its history. Only their queues can tell whether the message exists."""
+    group_id, revision = request.group_id, request.revision
+    if request.actor_id or not revision:
+        return None
+    if any(each.join_revision < revision for each in group_rows.members(space.state, group_id)):
+        return None
+    user_ids = yield from departures.members_at(space, group_id, revision)
+    return _Target(revision, 0, Lifetime(), False, []) if user_ids else None
+
+
 def _is_inherited(space: UserSpace, request: Request, actor_id: str, target: _Target) -> bool:
     """Returns whether the actor's or the group's ID had another owner when a message was sent."""
     if space.level < features.MESSAGE_LIFETIME:
         return False
-    if deduplication.is_for_earlier_group(space.state, request.group_id, target.accept_ms):
+    may_outlive_group = isinstance(request, message_pb2.DeleteMessageRequest) and actor_id in (
+        "",
+        request.sender_id,
+    )
+    if not may_outlive_group and deduplication.is_for_earlier_group(
+        space.state, request.group_id, target.accept_ms
+    ):
         return True
     if actor_id != request.sender_id:
         return False
     if request.group_id and space.clock_ms - target.accept_ms > revocations.ERASURE_RETENTION_MS:
+        # An erasure ends a membership, and leaves no record of it.
         member = group_rows.member(space.state, request.group_id, actor_id)
-        return member is None or member.join_revision > target.revision  # an erasure ends a membership
+        if member is not None and member.join_revision <= target.revision:
+            return False
+        return not departures.was_member(space.state, request.group_id, actor_id, target.revision)
     return revocations.is_erased_since(space.state, actor_id, target.accept_ms, target.revision)
 
 

@@ -14,10 +14,10 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, ListResult, UserDataResult
 from kvraft.machine.users.core import group_rows, keys
 from kvraft.machine.users.core.rows import find_user
-from kvraft.machine.users.groups import group_commands, memberships
+from kvraft.machine.users.groups import departures, group_commands, memberships
 from kvraft.v1 import admin_pb2, group_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore
-from tests.unit.machine.users.user_store import START_MS, UserStore
+from tests.unit.machine.users.user_store import START_MS, TERM, UserStore
 
 MEMBER, ADMIN, OWNER = (
     group_pb2.GROUP_ROLE_MEMBER,
@@ -46,6 +46,10 @@ class GroupStore(UserStore):
 
     def remove(self, *user_ids: str, actor_id: str = "", group_id: str = "g") -> Any:
         return self.do("remove_group_members", removal(*user_ids, actor_id=actor_id, group_id=group_id))
+
+    def forget_former_members(self) -> None:
+        self.now_ms += departures.KEPT_MS
+        self.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
 
     def set_role(self, user_id: str, role: Any, actor_id: str = "", group_id: str = "g") -> Any:
         return self.do("set_group_member_role", role_change(user_id, role, actor_id, group_id))
@@ -150,6 +154,7 @@ def test_a_group_is_deleted_by_its_owners_with_every_membership(store: GroupStor
     assert store.refused("delete_group", deletion("dan")) == Reason.NOT_MEMBER
     assert store.refused("delete_group", deletion("ada", "5")) == Reason.ETAG_MISMATCH
     assert store.do("delete_group", deletion("ada", "6")).deleted
+    store.forget_former_members()
     assert store.rows() == before
     revision = store.machine.revision
     assert not store.do("delete_group", deletion("ada")).deleted
@@ -259,6 +264,7 @@ def test_a_group_keeps_an_owner_as_long_as_it_has_members(store: GroupStore) -> 
     store.set_role("bob", OWNER, "ada")
     assert store.remove("ada", actor_id="ada").removed == 1
     assert store.remove("bob", actor_id="bob").removed == 1
+    store.forget_former_members()
     assert store.rows() == before
 
 

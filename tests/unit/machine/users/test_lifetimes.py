@@ -180,10 +180,10 @@ def test_a_former_member_is_forgotten(store, end) -> None:
         remove(store, "cy")
     if end == "erasure":
         erase(store, "cy")
-    elif end == "time":
-        store.pass_time(366 * DAY_MS)
     else:
-        store.do("delete_group", group_pb2.DeleteGroupRequest(**GROUP))
+        if end == "group":
+            store.do("delete_group", group_pb2.DeleteGroupRequest(**GROUP))
+        store.pass_time(366 * DAY_MS)
     assert not holds(store, b"g\0lcy")
     assert not holds(store, b"cy\0lg")
 
@@ -280,10 +280,10 @@ def test_a_new_group_inherits_no_messages(store) -> None:
     store.create_group("ada", "bob")
     store.send("m", **GROUP)
     store.do("delete_group", group_pb2.DeleteGroupRequest(**GROUP))
-    assert delete(store, **GROUP) is Reason.GROUP_NOT_FOUND
+    assert delete(store, actor_id="bob", **GROUP) is Reason.GROUP_NOT_FOUND
     store.pass_time(1)
-    store.create_group("ada", "bob")
-    assert edit(store, **GROUP) is delete(store, **GROUP) is Reason.MESSAGE_NOT_FOUND
+    store.create_group("bob", "ada")
+    assert edit(store, **GROUP) is delete(store, actor_id="bob", **GROUP) is Reason.MESSAGE_NOT_FOUND
     assert not store.send("m", payload=b"welcome", **GROUP).duplicate
 
 

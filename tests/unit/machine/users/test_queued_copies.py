@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.api.reasons import Reason
+from kvraft.v1 import group_pb2
 from tests.unit.machine.users.history_store import HistoryStore
 from tests.unit.machine.users.message_store import DAY_MS
-from tests.unit.machine.users.test_edits import DEVICES
+from tests.unit.machine.users.test_edits import DEVICES, delete, edit, queued
 from tests.unit.machine.users.test_lifetimes import in_days
 
 
@@ -48,3 +50,48 @@ def test_a_departure_cancels_what_the_member_has_scheduled(store, rejoins) -> No
         store.send("new", deliver_time=in_days(store, 1), group_id="g")
     store.settle(DAY_MS)
     assert store.ids() == ["queued", "early", "direct", "other", *["new"] * rejoins]
+
+
+# --- former members and deleted groups ---
+
+
+def delete_group(store) -> None:
+    assert store.do("delete_group", group_pb2.DeleteGroupRequest(group_id="g")).deleted
+
+
+@pytest.mark.parametrize("is_created_again", [False, True])
+@pytest.mark.parametrize(("actor_id", "days"), [("", 0), ("ada", 0), ("", 2)])
+def test_a_message_of_a_deleted_group_can_be_deleted(store, actor_id, days, is_created_again) -> None:
+    store.post("ada", "g", "kept")
+    revision = store.send("m", payload=b"spam", keep_history=True, group_id="g").header.revision
+    edit(store, b"more spam", group_id="g")
+    store.leave("bob")
+    delete_group(store)
+    store.settle(1 + days * DAY_MS)
+    if is_created_again:
+        store.create_group("ada")
+    assert delete(store, group_id="g", revision=revision if days else 0, actor_id=actor_id).deleted
+    assert not store.contains("spam")
+    assert queued(store, "bob", "tv") == queued(store, "cy", "phone") == [(None, b"kept"), ("deleted", b"")]
+
+
+@pytest.mark.parametrize("days", [0, 3, 300])
+def test_a_former_member_deletes_only_their_own_messages(store, days) -> None:
+    own, other = store.post("ada", "g", "own"), store.post("bob", "g", "other")
+    store.leave("ada")
+    store.settle(days * DAY_MS)
+    name = {"group_id": "g", "actor_id": "ada"}
+    assert delete(store, message_id="other", sender_id="bob", revision=other, **name) is Reason.NOT_MEMBER
+    assert delete(store, message_id="own", revision=own, **name).deleted
+    assert store.texts("cy", "g") == ["", "other"]
+
+
+def test_a_cancelled_message_can_be_deleted_but_not_edited(store) -> None:
+    for message_id in "mn":
+        store.send(message_id, deliver_time=in_days(store, 1), group_id="g")
+    store.leave("ada")
+    assert delete(store, message_id="n", group_id="g", actor_id="ada").deleted
+    store.join("ada")
+    store.settle(DAY_MS)
+    assert edit(store, group_id="g") is Reason.MESSAGE_NOT_FOUND
+    assert store.live() == []
