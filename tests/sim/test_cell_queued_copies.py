@@ -37,5 +37,22 @@ async def test_the_messages_of_a_deleted_group_can_be_deleted(chat: Chat) -> Non
     assert [_messages(chat, each) for each in (ANN, CY)] == [["3"], ["3"]]
 
 
+@chatting
+async def test_an_edit_skips_a_user_who_has_cleared_the_message(chat: Chat) -> None:
+    await chat.create_team()
+    for to in (BOB, "team"):
+        await chat.send(ANN, to, "1")
+    await chat.drain()
+    for name in ({"peer_id": ANN}, {"group_id": "team"}):
+        await chat.client.write(message_pb2.ClearConversationRequest(user_id=BOB, device_id="phone", **name))
+    await chat.site.move(BOB, 2)
+    for name in ({"user_id": BOB}, {"group_id": "team"}):
+        assert (
+            await chat.client.write(message_pb2.EditMessageRequest(message_id="1", sender_id=ANN, **name))
+        ).edit_time
+    await chat.settle()
+    assert [len(chat.site.queue(each)) for each in (BOB, CY)] == [0, 2]
+
+
 def _messages(chat: Chat, user_id: str) -> list[str]:
     return [each for each in chat.site.queue(user_id) if not each.startswith("event-")]

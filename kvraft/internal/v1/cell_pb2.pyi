@@ -318,16 +318,18 @@ class Effect(_message.Message):
         join_revision: int
         def __init__(self, user_id: _Optional[str] = ..., join_revision: _Optional[int] = ...) -> None: ...
     class Change(_message.Message):
-        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms")
+        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms", "is_kept")
         PAYLOADS_FIELD_NUMBER: _ClassVar[int]
         ACCEPT_MS_FIELD_NUMBER: _ClassVar[int]
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
         EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
+        IS_KEPT_FIELD_NUMBER: _ClassVar[int]
         payloads: _containers.RepeatedCompositeFieldContainer[StateRow]
         accept_ms: int
         due_ms: int
         expire_ms: int
-        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ...) -> None: ...
+        is_kept: bool
+        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., is_kept: _Optional[bool] = ...) -> None: ...
     class SessionChanges(_message.Message):
         __slots__ = ("rows", "previous")
         ROWS_FIELD_NUMBER: _ClassVar[int]

@@ -10,7 +10,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.accounts import contacts, sessions
 from kvraft.machine.users.accounts.conversation_check import ConversationCheck
-from kvraft.machine.users.core import keys, placement, timers
+from kvraft.machine.users.core import cleared_rows, keys, placement, timers
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -58,6 +58,8 @@ class UserCheck:
                 self._membership(name.decode(), *_U64.unpack(row))
             case b"l":
                 self._departure(name.decode(), _U64.unpack_from(row)[0])
+            case b"x":
+                self._clearing(rest, cleared_rows.deadline(row))
             case b"s":
                 self._session(name.decode(), session_pb2.Session.FromString(row))
             case b"p":
@@ -114,6 +116,11 @@ class UserCheck:
         row_key = keys.user_key(self._user_id) + b"l" + group_id.encode()
         if self._report.state.get(timers.key(due_ms, b"l", row_key)) is None:
             self._misplaced(f"the record of having left group {group_id!r} has no timer")
+
+    def _clearing(self, rest: bytes, due_ms: int) -> None:
+        timer = timers.key(due_ms, cleared_rows.TIMER, keys.user_key(self._user_id) + rest)
+        if self._report.state.get(timer) is None:
+            self._misplaced("the record of a cleared conversation has no timer")
 
     def _contact(self, contact_id: str, contact: contact_pb2.Contact) -> None:
         self._counts["contacts"] += 1

@@ -2,7 +2,7 @@
 
 Each device also receives an event, because a copy that is still queued may already have been delivered. A
 queue holds only the last `edited` event of a message, and none once the message is deleted. A user who blocks
-the sender gets deletions, but no edits.
+the sender or has cleared the message gets deletions, but no edits.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from kvraft.api.limits import DEVICES_MAX
 from kvraft.machine import features, work
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core import cleared_rows, effects, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import history, history_rows, revisions, versions
 from kvraft.machine.users.messages import device_payloads
-from kvraft.machine.users.queues import queued_copies, queues
+from kvraft.machine.users.queues import missed, queued_copies, queues
 from kvraft.machine.users.queues.open_queue import new_entry
 from kvraft.machine.users.queues.queued_copies import Copy, Search, Versions
 from kvraft.v1 import contact_pb2
@@ -61,6 +61,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         yield 0
     yield from _change_versions(space, event, list(found.values()), payloads)
     unaware = {each for each in blockers if not _has_blocked_since(space, each, event, effect.body.accept_ms)}
+    if is_edit:
+        unaware.update(each for each in user_ids if _has_cleared(space, each, event, effect))
     notified = [
         device
         for device, held in found.items()
@@ -97,6 +99,14 @@ def _has_blocked_since(space: UserSpace, user_id: str, event: Message, accept_ms
     """A blocked sender must not reach a user by sending messages and deleting them."""
     block = contact_pb2.BlockedUser.FromString(space.get(keys.blocked_key(user_id, event.sender_id)) or b"")
     return block.block_time.ToMilliseconds() > accept_ms
+
+
+def _has_cleared(space: UserSpace, user_id: str, event: Message, effect: Effect) -> bool:
+    cleared = cleared_rows.find(space.state, user_id, *missed.conversation_of(event, user_id))
+    change = effect.body
+    return cleared.covers(
+        event.event.edited.revision, change.accept_ms, change.due_ms, is_kept=change.is_kept
+    )
 
 
 def _may_have_seen(held: Versions, without_copy: bool) -> bool:

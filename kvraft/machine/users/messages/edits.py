@@ -101,8 +101,22 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     event.edit_time.FromMilliseconds(space.clock_ms)
     if target.lifetime.disappear_ms:
         event.disappear_time.FromMilliseconds(target.lifetime.disappear_ms)
-    yield from _change(space, target, route, event, _order(given, expire_ms))
+    order = _order(given, expire_ms)
+    if space.level >= features.MESSAGE_LIFETIME:
+        order.is_kept = target.lifetime.is_kept or _is_in_direct_history(space, request, target.revision)
+    yield from _change(space, target, route, event, order)
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
+
+
+def _is_in_direct_history(space: UserSpace, request: Request, revision: int) -> bool:
+    sender_id, user_id = request.sender_id, request.user_id
+    if request.group_id:
+        return False
+    own, peers = history_rows.direct(sender_id, user_id), history_rows.direct(user_id, sender_id)
+    name = revision, sender_id, request.message_id
+    return bool(
+        revisions.sent_entry(space.foreign, own, *name) or revisions.sent_entry(space.state, peers, *name)
+    )
 
 
 def _is_cancelled(space: UserSpace, request: Request, target: _Target) -> bool:

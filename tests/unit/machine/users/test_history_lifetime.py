@@ -153,10 +153,10 @@ def test_clearing_removes_one_users_history_and_queued_copies(store, to) -> None
         through,
     )
     assert store.clear("bob", name) > through
-    revision = store.machine.revision
-    assert (store.clear("bob", name), store.machine.revision, store.conversation("bob", name)) == (
+    seqs = store.seqs("bob", "tv")
+    assert (store.clear("bob", name), store.seqs("bob", "tv"), store.conversation("bob", name)) == (
         0,
-        revision,
+        seqs,
         None,
     )
     store.settle()

@@ -9,7 +9,7 @@ from kvraft.v1 import group_pb2
 from tests.unit.machine.users.history_store import HistoryStore
 from tests.unit.machine.users.message_store import DAY_MS
 from tests.unit.machine.users.test_edits import DEVICES, delete, edit, queued
-from tests.unit.machine.users.test_lifetimes import in_days
+from tests.unit.machine.users.test_lifetimes import erase, in_days
 
 
 @pytest.fixture
@@ -95,3 +95,44 @@ def test_a_cancelled_message_can_be_deleted_but_not_edited(store) -> None:
     store.settle(DAY_MS)
     assert edit(store, group_id="g") is Reason.MESSAGE_NOT_FOUND
     assert store.live() == []
+
+
+# --- clearing ---
+
+
+@pytest.mark.parametrize("is_acknowledged", [False, True])
+@pytest.mark.parametrize(("keep_history", "days"), [(False, 0), (True, 0), (True, 40)])
+@pytest.mark.parametrize(("to", "conversation"), [({}, "ada"), ({"group_id": "g"}, "g")])
+def test_an_edit_skips_a_user_who_has_cleared_the_message(
+    store, to, conversation, keep_history, days, is_acknowledged
+) -> None:
+    def acknowledge_all() -> None:
+        for device_id in ("phone", "tv"):
+            store.acknowledge(store.queue("bob", device_id).next_seq - 1, device_id=device_id)
+
+    revision = store.send("m", keep_history=keep_history, **to).header.revision
+    if is_acknowledged:
+        acknowledge_all()
+    store.clear("bob", conversation)
+    store.settle(days * DAY_MS)
+    store.send("later", keep_history=keep_history, **to)
+    acknowledge_all()
+    edit(store, b"cleared", revision=revision, **to)
+    edit(store, b"new", message_id="later", **to)
+    assert queued(store, "bob", "phone") == queued(store, "bob", "tv") == [("edited", b"new")]
+    assert ("edited", b"cleared") in queued(store, "ada", "web")
+
+
+def test_a_clearing_does_not_cover_a_scheduled_message_and_is_forgotten(store) -> None:
+    store.send("m", deliver_time={"seconds": store.now_ms // 1_000 + 60})
+    before = set(store.rows())
+    store.clear("bob", "ada")
+    added = set(store.rows()) - before
+    store.settle(DAY_MS - 1)
+    store.acknowledge(1)
+    edit(store)
+    assert queued(store, "bob", "phone") == [("edited", b"new")]
+    store.settle(1)
+    assert not added & set(store.rows())
+    store.clear("bob", "ada")
+    erase(store, "bob")  # the fixture finds a timer that is left
