@@ -232,7 +232,7 @@ class Effect(_message.Message):
         row: _media_row_pb2.MediaShareRow
         def __init__(self, file: _Optional[bytes] = ..., object_name: _Optional[bytes] = ..., message: _Optional[bytes] = ..., row: _Optional[_Union[_media_row_pb2.MediaShareRow, _Mapping]] = ...) -> None: ...
     class Enqueue(_message.Message):
-        __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision", "log_messages_from")
+        __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision", "log_messages_from", "is_expendable")
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
         EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
         COLLAPSE_KEY_FIELD_NUMBER: _ClassVar[int]
@@ -241,6 +241,7 @@ class Effect(_message.Message):
         LOG_NUMBER_FIELD_NUMBER: _ClassVar[int]
         LOG_FLOOR_REVISION_FIELD_NUMBER: _ClassVar[int]
         LOG_MESSAGES_FROM_FIELD_NUMBER: _ClassVar[int]
+        IS_EXPENDABLE_FIELD_NUMBER: _ClassVar[int]
         due_ms: int
         expire_ms: int
         collapse_key: str
@@ -249,7 +250,8 @@ class Effect(_message.Message):
         log_number: int
         log_floor_revision: int
         log_messages_from: int
-        def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ..., log_messages_from: _Optional[int] = ...) -> None: ...
+        is_expendable: bool
+        def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ..., log_messages_from: _Optional[int] = ..., is_expendable: _Optional[bool] = ...) -> None: ...
     class Disappearance(_message.Message):
         __slots__ = ("user_id", "after_ms", "version", "cause")
         class Cause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):

@@ -152,7 +152,7 @@ def _leaves_gap(state: StateReader, user_id: str, entry: EntryRow, message: Mess
     kind = message.event.WhichOneof("event")
     if message.content_type == CONTENT_TYPE_RECEIPT or message.HasField("disappear_time"):
         return False
-    if kind is None and entry.own_expiry:
+    if entry.is_expendable or (kind is None and entry.own_expiry):
         return False
     if kind not in (None, "edited"):
         return True

@@ -129,6 +129,8 @@ def _new_entry(space: UserSpace, effect: Effect, queue_count: int) -> EntryRow:
     entry = open_queue.new_entry(space, message, queue_count if is_shared else 1, times, order.collapse_key)
     entry.size_bytes, entry.revision, entry.accept_ms = size_of(message), effect.revision, effect.clock_ms
     entry.request_receipt = message.request_receipt and bool(message.group_id)
+    if order.collapse_key:
+        entry.is_expendable = order.is_expendable
     is_repeated = effect.is_delayed and message.group_id and len(entry.message) > _INLINE_BYTES_MAX
     if is_repeated and space.level >= features.MOVED_BODIES:
         # The message arrives once for each shard, so even a single queue shares it with those of the others.

@@ -75,6 +75,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         times = [effect.body.expire_ms, *(each.copy.entry.expire_ms for each in found.values() if each.copy)]
         order.expire_ms = min([each for each in times if each > space.clock_ms], default=times[0])
         order.collapse_key = search.edit_key
+        order.is_expendable = effect.body.accept_ms > 0 and not effect.body.is_kept
     for batch in [[each] for each in notified if each in payloads] if payloads else [notified]:
         own = device_payloads.with_payload(effect.message, payloads[batch[0]]) if payloads else effect.message
         space.looked_at += len(batch)

@@ -21,7 +21,7 @@ cdef class EntryRow:
     cdef public object body_id, dead_ms, attempts
     cdef public str body_owner, collapse_key, reason
     cdef public bytes message, sources
-    cdef public object was_scheduled
+    cdef public object was_scheduled, is_expendable
 
     cpdef bytes encode(self)
 

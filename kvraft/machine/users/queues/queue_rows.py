@@ -158,6 +158,8 @@ class EntryRow:
     """Whose shares of the queue it counts against (`shares`), if any."""
     was_scheduled: bool = False
     """Whether it was queued later than `revision`. False below feature level 3."""
+    is_expendable: bool = False
+    """Whether it is an `edited` event whose message is not in the history when the event expires."""
 
     @staticmethod
     def decode(row: bytes) -> EntryRow:
@@ -175,7 +177,7 @@ class EntryRow:
             self.accept_ms,
             self.expire_ms,
             self.request_receipt,
-            self.own_expiry + 2 * self.was_scheduled + len(self.sources),
+            self.own_expiry + 2 * self.was_scheduled + 4 * self.is_expendable + len(self.sources),
             self.body_id,
             self.dead_ms,
             self.attempts,
@@ -201,7 +203,8 @@ def decode_entry(row: bytes) -> EntryRow:
         entry.reason = row[reason_at:message_at].decode()
     if flags > 1:
         entry.was_scheduled = flags & 2 == 2
-        entry.sources = row[message_at : message_at + (flags & ~3)]
+        entry.is_expendable = flags & 4 == 4
+        entry.sources = row[message_at : message_at + (flags & ~7)]
         message_at += len(entry.sources)
     entry.message = row[message_at:]
     return entry

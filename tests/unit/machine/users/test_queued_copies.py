@@ -136,3 +136,19 @@ def test_a_clearing_does_not_cover_a_scheduled_message_and_is_forgotten(store) -
     assert not added & set(store.rows())
     store.clear("bob", "ada")
     erase(store, "bob")  # the fixture finds a timer that is left
+
+
+# --- expiry ---
+
+
+@pytest.mark.parametrize(("keep_history", "left"), [(False, []), (True, [("synchronize", b"")])])
+@pytest.mark.parametrize("to", [{}, {"group_id": "g"}])
+def test_an_expired_edit_asks_to_synchronize_only_if_the_history_has_it(
+    store, to, keep_history, left
+) -> None:
+    store.send("other", keep_history=True, **to)
+    store.send("m", ttl={"seconds": 5}, keep_history=keep_history, **to)
+    store.acknowledge(2)
+    edit(store, **to)
+    store.settle(5_000)
+    assert queued(store, "bob", "phone") == left
