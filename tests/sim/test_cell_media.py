@@ -37,10 +37,13 @@ async def _is_gone(chat: Chat) -> bool:
 
 async def _retain_briefly(chat: Chat) -> None:
     await chat.site.move("team", 1)
-    group = {"group_id": "team", "history_retention": _BRIEF}
+    group = {"group_id": "team"}
     await chat.client.write(group_pb2.CreateGroupRequest(group=group, owner_id=ANN, member_ids=[BOB, CY]))
     uri = await chat.upload(ANN)
     await chat.send(ANN, "team", "photo", uri)
+    # Only now, so that the queued copies outlive the history.
+    update = {"group": group | {"history_retention": _BRIEF}, "update_mask": {"paths": ["history_retention"]}}
+    await chat.client.write(group_pb2.UpdateGroupRequest(**update))
     await chat.drain()
     for user_id in (ANN, BOB):
         await _receive(chat, user_id)

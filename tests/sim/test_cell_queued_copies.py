@@ -54,5 +54,26 @@ async def test_an_edit_skips_a_user_who_has_cleared_the_message(chat: Chat) -> N
     assert [len(chat.site.queue(each)) for each in (BOB, CY)] == [0, 2]
 
 
+@chatting
+async def test_the_max_age_ends_queued_copies_and_the_file(chat: Chat) -> None:
+    await chat.create_team()
+    brief = {"history_retention": {"max_age": {"seconds": 2}}}
+    mask = {"paths": ["history_retention"]}
+    await chat.client.write(
+        group_pb2.UpdateGroupRequest(group={"group_id": "team"} | brief, update_mask=mask)
+    )
+    await chat.site.apply(0, update_user_settings={"user_id": ANN, "settings": brief})
+    await chat.send(ANN, "team", "1", await chat.upload(ANN))
+    await chat.client.write(message_pb2.EditMessageRequest(message_id="1", sender_id=ANN, group_id="team"))
+    await chat.send(ANN, BOB, "2", copy_to_sender=True)
+    await chat.drain()
+    assert [_messages(chat, each) for each in (ANN, BOB, CY)] == [["1", "2"], ["1", "2"], ["1"]]
+    assert await chat.can_read(ANN, CY)
+    await asyncio.sleep(6)
+    await chat.settle()
+    assert [chat.site.queue(each) for each in (ANN, BOB, CY)] == [[], ["2"], []]
+    assert not await chat.can_read(ANN, CY)
+
+
 def _messages(chat: Chat, user_id: str) -> list[str]:
     return [each for each in chat.site.queue(user_id) if not each.startswith("event-")]

@@ -232,7 +232,7 @@ class Effect(_message.Message):
         row: _media_row_pb2.MediaShareRow
         def __init__(self, file: _Optional[bytes] = ..., object_name: _Optional[bytes] = ..., message: _Optional[bytes] = ..., row: _Optional[_Union[_media_row_pb2.MediaShareRow, _Mapping]] = ...) -> None: ...
     class Enqueue(_message.Message):
-        __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision", "log_messages_from", "is_expendable")
+        __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision", "log_messages_from", "is_expendable", "is_kept")
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
         EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
         COLLAPSE_KEY_FIELD_NUMBER: _ClassVar[int]
@@ -242,6 +242,7 @@ class Effect(_message.Message):
         LOG_FLOOR_REVISION_FIELD_NUMBER: _ClassVar[int]
         LOG_MESSAGES_FROM_FIELD_NUMBER: _ClassVar[int]
         IS_EXPENDABLE_FIELD_NUMBER: _ClassVar[int]
+        IS_KEPT_FIELD_NUMBER: _ClassVar[int]
         due_ms: int
         expire_ms: int
         collapse_key: str
@@ -251,7 +252,8 @@ class Effect(_message.Message):
         log_floor_revision: int
         log_messages_from: int
         is_expendable: bool
-        def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ..., log_messages_from: _Optional[int] = ..., is_expendable: _Optional[bool] = ...) -> None: ...
+        is_kept: bool
+        def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ..., log_messages_from: _Optional[int] = ..., is_expendable: _Optional[bool] = ..., is_kept: _Optional[bool] = ...) -> None: ...
     class Disappearance(_message.Message):
         __slots__ = ("user_id", "after_ms", "version", "cause")
         class Cause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
@@ -320,18 +322,20 @@ class Effect(_message.Message):
         join_revision: int
         def __init__(self, user_id: _Optional[str] = ..., join_revision: _Optional[int] = ...) -> None: ...
     class Change(_message.Message):
-        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms", "is_kept")
+        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms", "is_kept", "max_age_ms")
         PAYLOADS_FIELD_NUMBER: _ClassVar[int]
         ACCEPT_MS_FIELD_NUMBER: _ClassVar[int]
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
         EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
         IS_KEPT_FIELD_NUMBER: _ClassVar[int]
+        MAX_AGE_MS_FIELD_NUMBER: _ClassVar[int]
         payloads: _containers.RepeatedCompositeFieldContainer[StateRow]
         accept_ms: int
         due_ms: int
         expire_ms: int
         is_kept: bool
-        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., is_kept: _Optional[bool] = ...) -> None: ...
+        max_age_ms: int
+        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., is_kept: _Optional[bool] = ..., max_age_ms: _Optional[int] = ...) -> None: ...
     class SessionChanges(_message.Message):
         __slots__ = ("rows", "previous")
         ROWS_FIELD_NUMBER: _ClassVar[int]

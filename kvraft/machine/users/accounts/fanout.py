@@ -16,7 +16,7 @@ from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history
+from kvraft.machine.users.history import history, retention
 from kvraft.machine.users.history.history_rows import Thread
 from kvraft.machine.users.queues import bodies, open_queue, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
@@ -126,6 +126,9 @@ def _new_entry(space: UserSpace, effect: Effect, queue_count: int) -> EntryRow:
     message, order = effect.message, effect.body
     is_shared = message.group_id or (message.content_type == CONTENT_TYPE_RECEIPT and not effect.is_delayed)
     times = order.due_ms, order.expire_ms
+    if order.is_kept:
+        age_ms = retention.max_age_ms(space.state, message.sender_id)
+        times = times[0], retention.queue_expiry(times[1], effect.clock_ms, age_ms)
     entry = open_queue.new_entry(space, message, queue_count if is_shared else 1, times, order.collapse_key)
     entry.size_bytes, entry.revision, entry.accept_ms = size_of(message), effect.revision, effect.clock_ms
     entry.request_receipt = message.request_receipt and bool(message.group_id)

@@ -27,6 +27,7 @@ from kvraft.machine.users.history.history_rows import (
     Thread,
 )
 from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import common_pb2, group_pb2
 
@@ -54,6 +55,17 @@ def _limits(retention: common_pb2.Retention) -> Limits:
         retention.max_age.ToMilliseconds() or HISTORY_AGE_MS_DEFAULT,
         retention.max_messages or HISTORY_MESSAGES_DEFAULT,
     )
+
+
+def max_age_ms(state: StateReader, user_id: str, group_id: str = "") -> int:
+    """Returns the maximum age of a group or, if `group_id` is empty, of a user."""
+    return (of_group(state, group_id) if group_id else of_user(state.get(keys.user_key(user_id)) or b""))[0]
+
+
+def queue_expiry(expire_ms: int, accept_ms: int, age_ms: int) -> int:
+    """Limits the expiry of the queued copies of a message with history (0: the default) to a maximum age."""
+    end_ms = accept_ms + age_ms
+    return end_ms if end_ms < (expire_ms or accept_ms + DEFAULT_TTL_MS) else expire_ms
 
 
 def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_max: int) -> int:

@@ -195,7 +195,11 @@ def _link(
         link.expire_ms = min(filter(None, (link.expire_ms, times[1])), default=0)
         return link
     link.holders = len(set(share.readers))  # the logs: a group's, or one for each side that has the message
-    link.queued_until_ms = times[1] or space.clock_ms + DEFAULT_TTL_MS
+    expire_ms = times[1]
+    if message.group_id:
+        age_ms = retention.max_age_ms(space.state, "", message.group_id)
+        expire_ms = retention.queue_expiry(expire_ms, space.clock_ms, age_ms)
+    link.queued_until_ms = expire_ms or space.clock_ms + DEFAULT_TTL_MS
     if not message.group_id and len(share.readers) == 1:
         # A blocked sender must not see the file go earlier than that of a delivered message.
         age_ms = retention.of_user(space.get(keys.user_key(message.user_id)) or b"")[0]

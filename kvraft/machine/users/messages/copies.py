@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from kvraft.api.limits import DEVICES_MAX
+from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features, work
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.accounts import blocks, fanout
@@ -18,10 +19,10 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
-from kvraft.machine.users.history import history, history_rows, revisions, versions
+from kvraft.machine.users.history import history, history_rows, retention, revisions, versions
 from kvraft.machine.users.messages import device_payloads
 from kvraft.machine.users.queues import missed, queued_copies, queues
-from kvraft.machine.users.queues.open_queue import new_entry
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS, new_entry
 from kvraft.machine.users.queues.queued_copies import Copy, Search, Versions
 from kvraft.v1 import contact_pb2
 from kvraft.v1.message_pb2 import Message
@@ -69,14 +70,45 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         if device != (event.sender_id, event.sender_device_id)
         and _may_have_seen(held, effect.body.due_ms <= space.clock_ms and device[0] not in unaware)
     ]
-    order = fanout.Order()
-    if is_edit and space.level >= features.MESSAGE_LIFETIME:
-        # The command may not know the TTL of an old message, but its copies do.
-        times = [effect.body.expire_ms, *(each.copy.entry.expire_ms for each in found.values() if each.copy)]
-        order.expire_ms = min([each for each in times if each > space.clock_ms], default=times[0])
-        order.collapse_key = search.edit_key
-        order.is_expendable = effect.body.accept_ms > 0 and not effect.body.is_kept
-    for batch in [[each] for each in notified if each in payloads] if payloads else [notified]:
+    # Each side of a direct conversation has its own retention.
+    is_split = effect.body.is_kept and not event.group_id
+    for side in [[each] for each in user_ids] if is_split else [user_ids]:
+        held = [each for device, each in found.items() if not is_split or device[0] in side]
+        order: fanout.Order | None = fanout.Order()
+        if is_edit and space.level >= features.MESSAGE_LIFETIME:
+            order = _edit_order(space, effect.body, side, held, search.edit_key)
+        if order is not None:
+            devices = [each for each in notified if not is_split or each[0] in side]
+            yield from _notify(space, effect, order, devices, payloads)
+
+
+def _edit_order(
+    space: UserSpace, change: cell_pb2.Effect.Change, user_ids: Sequence[str], held: list[Versions], key: str
+) -> fanout.Order | None:
+    """Returns how an `edited` event is queued, or None if the message is older than its history allows."""
+    # The command may not know the TTL of an old message, but its copies do.
+    times = [change.expire_ms, *(each.copy.entry.expire_ms for each in held if each.copy)]
+    expire_ms = min([each for each in times if each > space.clock_ms], default=times[0])
+    if not change.is_kept:
+        return fanout.Order(expire_ms=expire_ms, collapse_key=key, is_expendable=change.accept_ms > 0)
+    end_ms = change.accept_ms + (change.max_age_ms or retention.max_age_ms(space.state, user_ids[0]))
+    if end_ms > (expire_ms or space.clock_ms + DEFAULT_TTL_MS):
+        return fanout.Order(expire_ms=expire_ms, collapse_key=key)
+    return (
+        fanout.Order(expire_ms=end_ms, collapse_key=key, is_expendable=True)
+        if end_ms > space.clock_ms
+        else None
+    )
+
+
+def _notify(
+    space: UserSpace,
+    effect: Effect,
+    order: fanout.Order,
+    devices: list[Device],
+    payloads: Mapping[Device, bytes],
+) -> Iterator[int]:
+    for batch in [[each] for each in devices if each in payloads] if payloads else [devices]:
         own = device_payloads.with_payload(effect.message, payloads[batch[0]]) if payloads else effect.message
         space.looked_at += len(batch)
         accepting, full = yield from fanout.open_for(space, batch, own)

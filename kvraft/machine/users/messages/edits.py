@@ -23,7 +23,7 @@ from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
-from kvraft.machine.users.history import history_rows, revisions
+from kvraft.machine.users.history import history_rows, retention, revisions
 from kvraft.machine.users.media import media_shares
 from kvraft.machine.users.messages import copies, deduplication, device_payloads, permissions
 from kvraft.machine.users.messages.deduplication import Lifetime
@@ -104,6 +104,8 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     order = _order(given, expire_ms)
     if space.level >= features.MESSAGE_LIFETIME:
         order.is_kept = target.lifetime.is_kept or _is_in_direct_history(space, request, target.revision)
+        if order.is_kept and request.group_id:
+            order.max_age_ms = retention.max_age_ms(space.state, "", request.group_id)
     yield from _change(space, target, route, event, order)
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
 

@@ -16,6 +16,7 @@ cpdef send_plain(UserSpace space, Outgoing message)
 cdef _send_to_user(UserSpace space, Outgoing message, SendRecord record, tuple times, collapse_key, payloads)
 @cython.locals(queue=OpenQueue, accepting=list, full=list, result=SendResult)
 cdef SendResult _queue(UserSpace space, Outgoing message, tuple to, tuple times, collapse_key)
+cdef tuple _retained(UserSpace space, Outgoing message, tuple times)
 cdef bint _knows_sender(UserSpace space, Outgoing message) except -1
 @cython.locals(effect=Effect)
 cdef _copy_to_sender(UserSpace space, Outgoing message, payloads, tuple times, collapse_key)

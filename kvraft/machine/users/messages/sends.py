@@ -27,13 +27,13 @@ from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import schedules
-from kvraft.machine.users.history import history
+from kvraft.machine.users.history import history, retention
 from kvraft.machine.users.media import media_shares
 from kvraft.machine.users.messages import device_payloads, disappearing, permissions
 from kvraft.machine.users.messages.deduplication import SendRecord
 from kvraft.machine.users.messages.recipients import estimate, recipients
 from kvraft.machine.users.queues import collapse_keys, queues
-from kvraft.machine.users.queues.open_queue import OpenQueue, enqueue, new_entry
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS, OpenQueue, enqueue, new_entry
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
@@ -43,7 +43,7 @@ FULL_RESULTS_MAX = 100
 
 _QUEUED, _SCHEDULED = message_pb2.SEND_OUTCOME_QUEUED, message_pb2.SEND_OUTCOME_SCHEDULED
 _BLOCKED, _NO_RECIPIENTS = message_pb2.SEND_OUTCOME_BLOCKED, message_pb2.SEND_OUTCOME_NO_RECIPIENTS
-_PLAIN_COPY = Order()
+_PLAIN_COPY, _KEPT_COPY = Order(), Order(is_kept=True)
 
 _Times = tuple[int, int]
 """When a message is queued (0: now) and when it expires (0: after the default time), by replicated time."""
@@ -157,10 +157,11 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         return refused
     if isinstance(to, Failed):
         return to
+    queued_times = _retained(space, message, times) if message.keep_history else times
     if payloads:
-        result = _queue_payloads(space, message, to[0], times, collapse_key, payloads)
+        result = _queue_payloads(space, message, to[0], queued_times, collapse_key, payloads)
     else:
-        result = _queue(space, message, to[0], times, collapse_key)
+        result = _queue(space, message, to[0], queued_times, collapse_key)
     if result is None:
         return Failed(Reason.QUEUE_FULL)
     if message.copy_to_sender and sender_id != user_id:
@@ -172,8 +173,20 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
     if message.media is not None:
         media_shares.attach(space, message, to)
     recording.sent(space, message, to[0][2], times[1])
+    if queued_times is not times:
+        # With an expiry, the record tells an edit that the message had history, even once that is gone.
+        times = times[0], times[1] or space.clock_ms + DEFAULT_TTL_MS
     record.remember(result, times)
     return result
+
+
+def _retained(space: UserSpace, message: Outgoing, times: _Times) -> _Times:
+    """Limits the expiry of a message with history to the `max_age` of its destination."""
+    if space.level < features.MESSAGE_LIFETIME:
+        return times
+    age_ms = retention.max_age_ms(space.state, message.user_id, message.group_id)
+    expire_ms = retention.queue_expiry(times[1], space.clock_ms, age_ms)
+    return times if expire_ms == times[1] else (times[0], expire_ms)
 
 
 def _queue(
@@ -267,11 +280,13 @@ def _copy_to_sender(
     """Queues a direct message for its sender's other devices."""
     # The same key to different recipients must not collapse in these queues.
     own_key = collapse_key and collapse_keys.internal("copy", message.user_id, collapse_key)
+    is_kept = bool(message.keep_history) and space.level >= features.MESSAGE_LIFETIME
     for owner_id, device_id in payloads or [(message.sender_id, "")]:
         if owner_id == message.sender_id:
-            order = _PLAIN_COPY
+            order = _KEPT_COPY if is_kept else _PLAIN_COPY
             if times[0] or times[1] or own_key or device_id:
                 order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=own_key, device_id=device_id)
+                order.is_kept = is_kept
             effect = Effect(space, "enqueue", order, _for_device(message, payloads, owner_id, device_id))
             effect.knows_owners = _knows_sender(space, message)
             effects.send(space, message.user_id, (owner_id,), effect)
@@ -307,7 +322,8 @@ def _send_to_group(
         return Failed(Reason.QUEUE_FULL)
     blockers = {user_id for user_id, _, is_blocking in to if is_blocking}
     accepting = [each for each in with_room if each.user_id not in blockers] if blockers else with_room
-    order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=collapse_key, honors_blocks=True)
+    queued_times = _retained(space, message, times) if message.keep_history else times
+    order = Order(due_ms=times[0], expire_ms=queued_times[1], collapse_key=collapse_key, honors_blocks=True)
     effect = Effect(space, "enqueue", order, message)
     readers = [user_id for user_id, _, is_blocking in to if not is_blocking]
     effect.prepared = readers, accepting, [each for each in full if each.user_id not in blockers]
@@ -325,7 +341,7 @@ def _send_to_group(
     result = accepted(outcome, space.revision, space.clock_ms, len(accepting))
     if pending and space.level >= features.DROP_COUNTS:
         result.add_pending_members(pending)
-    record.remember(result, times)
+    record.remember(result, queued_times)
     for queue in full[:FULL_RESULTS_MAX]:
         result.add_device(queue.device_id, None, queue.user_id)
     return result

@@ -40,6 +40,14 @@ class Store(MediaStore):
             "create_group", group_pb2.CreateGroupRequest(group=group, owner_id="ada", member_ids=member_ids)
         )
 
+    def shorten_group(self) -> None:
+        """Leaves the expiry of the messages that are already queued."""
+        group = {"group_id": "g", "history_retention": {"max_age": {"seconds": 2}}}
+        self.do(
+            "update_group",
+            group_pb2.UpdateGroupRequest(group=group, update_mask={"paths": ["history_retention"]}),
+        )
+
     def delete_group(self) -> None:
         assert self.do("delete_group", group_pb2.DeleteGroupRequest(group_id="g")).deleted
 
@@ -74,12 +82,22 @@ def test_a_file_goes_with_a_groups_retention(store: Store) -> None:
     assert store.is_gone()
 
 
+def test_a_backlog_does_not_keep_a_file_beyond_a_groups_retention(store: Store) -> None:
+    store.create_brief_group("bob")
+    for _ in range(40):
+        store.send(user_id="bob")
+    store.send(group_id="g", media=REF, keep_history=True)
+    store.wait(2_000)
+    assert store.is_gone()
+
+
 def test_only_a_member_with_a_queued_copy_keeps_access_until_shortly_after_receiving_it(store: Store) -> None:
     others = [f"a{number}" for number in range(60)]
     for user_id in others:
         store.register(user_id, "phone")
-    store.create_brief_group("bob", "cy", *others)
+    store.create_group("ada", "bob", "cy", *others)
     store.send(group_id="g", media=REF, keep_history=True)
+    store.shorten_group()
     for user_id in ("bob", *others):
         store.receive(user_id)
     store.send(user_id="bob")
@@ -95,10 +113,11 @@ def test_only_a_member_with_a_queued_copy_keeps_access_until_shortly_after_recei
 
 @pytest.mark.parametrize("end", ["expiry", "erasure", "device"])
 def test_a_file_goes_with_a_copy_that_is_never_received(store: Store, end: str) -> None:
-    store.create_brief_group("bob")
+    store.create_group("ada", "bob")
     for _ in range(40):
         store.send(user_id="bob")
     store.send(group_id="g", media=REF, keep_history=True)
+    store.shorten_group()
     store.wait(2_000)
     assert store.readers() == {"ada", "bob"}
     if end == "erasure":
@@ -284,9 +303,9 @@ def test_requests_to_synchronize_do_not_keep_a_file(store: Store) -> None:
     store.wait(31 * DAY_MS)
     assert sum(each.message.event.HasField("synchronize") for each in store.live()) == 40
     store.upload()  # the first has expired
+    store.send(media=REF, keep_history=True)
     for user_id in ("ada", "bob"):
         store.retain(user_id, max_age={"seconds": 2})
-    store.send(media=REF, keep_history=True)
     for _ in range(29):
         store.wait(DAY_MS)
     assert store.readers() == {"ada", "bob"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvraft.api.reasons import Reason
-from kvraft.v1 import group_pb2
+from kvraft.v1 import group_pb2, settings_pb2
 from tests.unit.machine.users.history_store import HistoryStore
 from tests.unit.machine.users.message_store import DAY_MS
 from tests.unit.machine.users.test_edits import DEVICES, delete, edit, queued
@@ -152,3 +152,47 @@ def test_an_expired_edit_asks_to_synchronize_only_if_the_history_has_it(
     edit(store, **to)
     store.settle(5_000)
     assert queued(store, "bob", "phone") == left
+
+
+def retain(store, user_id: str, **retention) -> None:
+    request = settings_pb2.UpdateUserSettingsRequest(
+        user_id=user_id, settings={"history_retention": retention}
+    )
+    store.do("update_user_settings", request)
+
+
+def test_the_max_age_of_a_group_ends_the_queued_copies_of_its_history(store) -> None:
+    store.update_group(history_retention={"max_age": {"seconds": 2}})
+    store.send("plain", payload=b"plain", group_id="g")
+    store.send("m", payload=b"PIN 1", keep_history=True, group_id="g")
+    store.acknowledge(2, device_id="tv")
+    store.settle(1_000)
+    edit(store, b"PIN 2", group_id="g")
+    store.settle(999)
+    assert (len(store.live()), len(store.live("bob", "tv"))) == (3, 1)
+    store.settle(1)
+    assert edit(store, b"PIN 3", group_id="g") is Reason.MESSAGE_NOT_FOUND
+    assert (queued(store, "bob", "phone"), store.live("bob", "tv")) == ([(None, b"plain")], [])
+    assert not store.contains("PIN")
+
+
+@pytest.mark.parametrize(
+    ("brief", "other"), [(("bob", "tv"), ("ada", "web")), (("ada", "web"), ("bob", "tv"))]
+)
+def test_the_max_age_of_a_user_ends_only_their_own_copies(store, brief, other) -> None:
+    retain(store, brief[0], max_age={"seconds": 2})
+    store.send("m", payload=b"0", keep_history=True, copy_to_sender=True)
+    edit(store, b"1")
+    assert len(store.live(*brief)) == 2
+    store.settle(2_000)
+    assert (store.live(*brief), queued(store, *other)) == ([], [(None, b"1"), ("edited", b"1")])
+    edit(store, b"2")
+    assert (store.live(*brief), queued(store, *other)) == ([], [(None, b"2"), ("edited", b"2")])
+
+
+def test_max_messages_removes_no_queued_copy(store) -> None:
+    retain(store, "bob", max_messages=1)
+    for text in "abc":
+        store.post("ada", "bob", text)
+    store.settle(DAY_MS)
+    assert (store.texts("bob", "ada"), store.ids()) == (["c"], ["a", "b", "c"])
