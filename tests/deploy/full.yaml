@@ -593,6 +593,24 @@ spec:
       for: 10m
       labels:
         severity: warning
+    - alert: KvraftChangeFeedLags
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftchangefeedlags
+        summary: '{{ $labels.job }}: subscription {{ $labels.subscription }} is {{ $value
+          | humanizeDuration }} behind.'
+      expr: max by (job, subscription) (kvraft_change_feed_lag_seconds) > 300
+      for: 5m
+      labels:
+        severity: warning
+    - alert: KvraftChangeFeedGap
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftchangefeedgap
+        summary: '{{ $labels.job }}: subscription {{ $labels.subscription }} has lost
+          events.'
+      expr: max by (job, subscription) (increase(kvraft_change_feed_dropped_events_total[15m]))
+        > 0
+      labels:
+        severity: warning
     - alert: KvraftPushFeedStalled
       annotations:
         runbook: docs/operating/monitoring.md#kvraftpushfeedstalled

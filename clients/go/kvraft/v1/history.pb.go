@@ -1412,7 +1412,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02\x12s\n" +
 	"\x11ClearConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x02(\x03\x12\x8e\x01\n" +
+	"\auser_id\x18\x02 \x01(\x03\x12\x8e\x01\n" +
 	"\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x03\x12\x89\x01\n" +
 	"\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
