@@ -160,6 +160,7 @@ def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(t
     asyncio.run(story())
 
 
+@pytest.mark.nightly
 def test_scheduled_backups_cover_every_cell_and_can_be_restored(tmp_path: Path) -> None:
     (shelf := tmp_path / "backups").mkdir()
     (copies := tmp_path / "copies").mkdir()

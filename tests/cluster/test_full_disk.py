@@ -147,6 +147,7 @@ def test_a_full_disk_takes_deletes_and_then_writes_again_with_no_operator(disks:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_when_something_else_takes_the_rest_of_a_disk_its_node_lives_on(disks: Path) -> None:
     async def story() -> None:
         async with full_cluster(disks) as (cluster, client, keys):
