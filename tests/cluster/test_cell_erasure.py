@@ -28,10 +28,15 @@ async def leave_traces(cells: Cells) -> None:
             await client.sessions.register_device(user_id, "phone")
         await client.groups.create("team", "frank", member_ids=[USER])
         await client.groups.remove("team", [USER])
-        async with client.sessions.gateway(ADDRESS, 30) as gateway:
-            await gateway.close(await gateway.open(USER, "phone"))
-    await cells.settled()
-    assert all(holding(cluster, 1, USER.encode()) for cluster in cells)
+
+        async def has_left_traces() -> bool:
+            """Cell 0 rewrites its files after the moves, which may remove an earlier session from its log."""
+            async with client.sessions.gateway(ADDRESS, 30) as gateway:
+                await gateway.close(await gateway.open(USER, "phone"))
+            await cells.settled()
+            return all(holding(cluster, 1, USER.encode()) for cluster in cells)
+
+        await eventually(has_left_traces, "the files of every cell hold the user's ID")
 
 
 def test_an_erasure_is_complete_only_when_every_cell_has_rewritten_its_files(tmp_path: Path) -> None:
