@@ -32,6 +32,7 @@ It is stateless and has no permissions of its own: each client's credentials are
     connect          the Connect protocol
     grpc_frames      gRPC framing over HTTP/2
     openapi          the OpenAPI description
+    chat_module      the chat SDK for browsers, from static/
     metrics          Prometheus metrics
     workers          several processes on one port
     worker_metrics   their combined metrics and health probes

@@ -3,6 +3,7 @@
 POST /kvraft.v1.KvService/Put              and all other unary calls, as Connect has them (`connect`)
 GET /v1/...  Accept: text/event-stream     goes on until the caller leaves (`streams`)
 /openapi.json                              what there is
+/v1/chat.js                                the chat SDK (`chat_module`)
 /livez, /readyz                            whether this process answers; whether a node does, too
 """
 
@@ -20,6 +21,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from kvraft.api.operations import names_of_rpcs
 from kvraft.client.errors import KvraftError
 from kvraft.gateway import (
+    chat_module,
     conditions,
     connect,
     media_download,
@@ -91,6 +93,8 @@ class Rest:
         path = request.scope["raw_path"].decode("latin-1")
         if path == "/openapi.json":
             return Response(DOCUMENT.read_bytes(), media_type=transcoding.JSON)
+        if path == chat_module.PATH:
+            return chat_module.respond(request)
         if path in ("/livez", "/readyz"):
             if path == "/readyz":
                 await self._check_ready()
