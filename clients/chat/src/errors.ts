@@ -1,0 +1,27 @@
+/**
+ * The error of every failed operation.
+ *
+ * `reason` is one of the server's error reasons, such as `NOT_MEMBER`, or one of the SDK's:
+ *
+ * - `OFFLINE`: there is no connection, or it was lost before the response.
+ * - `CLOSED`: the chat is closed.
+ * - `CANCELED`: the operation's signal was aborted.
+ * - `TOKEN_UNAVAILABLE`: `getToken` failed. `cause` is its error.
+ * - `STORAGE_FAILED`: the storage could not be read or written. `cause` is its error.
+ * - `MESSAGE_LOST`: the server accepted the message, and was then restored from an older backup.
+ * - `SEND_EXPIRED`: the message was unconfirmed for so long that an automatic retry could duplicate it.
+ * - `FILE_UNAVAILABLE`: the file of an unsent message is no longer in the storage.
+ */
+export class ChatError extends Error {
+  override readonly name = "ChatError";
+  /** The machine-readable cause. */
+  readonly reason: string;
+  /** If above 0, the operation may succeed when it is retried after this many milliseconds. */
+  readonly retryAfterMs: number;
+
+  constructor(reason: string, message: string, options: { retryAfterMs?: number; cause?: unknown } = {}) {
+    super(message, "cause" in options ? { cause: options.cause } : undefined);
+    this.reason = reason;
+    this.retryAfterMs = options.retryAfterMs ?? 0;
+  }
+}

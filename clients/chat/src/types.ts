@@ -1,0 +1,342 @@
+// The public API. Times are milliseconds since the Unix epoch.
+import type { ChatError } from "./errors.js";
+import type { Method, RequestOf, ResponseOf } from "./methods.js";
+
+/** Options of `connect`. */
+export interface ConnectOptions {
+  /** The gateway's base URL, such as `https://chat.example.com`. Default in a browser: the page's origin. */
+  url?: string;
+  /**
+   * Returns a new JWT for the user from your back end. It is called at the start, before the token expires and after
+   * the gateway refuses it. If it throws, it is called again with backoff. Omit it if auth is off.
+   */
+  getToken?: () => string | Promise<string>;
+  /** The user. Default: the token's `sub` claim. Pass it so that the app also opens while `getToken` fails offline. */
+  userId?: string;
+  /** The device. Default: the token's `dev` claim, or else a random ID that is kept in the storage. */
+  deviceId?: string;
+  /** The name under which a new device is registered, at most 64 bytes. */
+  deviceLabel?: string;
+  /** Where messages, the outbox and the cursors are kept. Default: IndexedDB if it exists, otherwise memory. */
+  storage?: ChatStorage;
+  /** The WebSocket class. Default: the global one or, in Node 20, that of the `ws` package if it is installed. */
+  WebSocket?: WebSocketClass;
+}
+
+/** A WebSocket constructor with the browser's interface. */
+export type WebSocketClass = new (url: string, protocols: string[]) => unknown;
+
+/**
+ * A value that changes. Values are immutable, and an unchanged part keeps its identity. Both functions are bound, so
+ * React can use `useSyncExternalStore(observable.subscribe, observable.get)`. It is also a Svelte store.
+ */
+export interface Observable<T> {
+  /** Returns the current value. */
+  readonly get: () => T;
+  /** Calls `listener` now and after each change. Returns a function that unsubscribes. */
+  readonly subscribe: (listener: (value: T) => void) => () => void;
+}
+
+/** One user's chat on one device. */
+export interface Chat {
+  /** The user. */
+  readonly userId: string;
+  /** The state of the connection. */
+  readonly status: Observable<Status>;
+  /** The conversations that have a message, and the user's groups, most recently active first. */
+  readonly conversations: Observable<readonly ConversationState[]>;
+  /** The user's contacts, blocks and privacy setting. They are read from the server while this has a subscriber. */
+  readonly account: Observable<Account>;
+  /** Returns a conversation, which need not have messages yet. The same ID returns the same object. */
+  conversation(id: ConversationId): Conversation;
+  /** Returns a user's presence. It is watched while it has a subscriber, for up to 500 users at a time. */
+  presence(userId: string): Observable<Presence>;
+  /**
+   * Calls `listener` for each new message from another user, once it is stored. Of several tabs, only the connected one
+   * is called. Returns a function that unsubscribes.
+   */
+  onMessage(listener: (message: Message, conversation: Conversation) => void): () => void;
+  /** Creates a group that the user owns. The default `groupId` is random. */
+  createGroup(group: { title: string; memberIds?: readonly string[]; groupId?: string }): Promise<Conversation>;
+  /** Adds or renames a contact. Its name becomes the title of the direct conversation. */
+  setContact(userId: string, contact?: { name?: string }): Promise<void>;
+  /** Removes a contact. */
+  removeContact(userId: string): Promise<void>;
+  /** Blocks or unblocks a user's direct messages. */
+  setBlocked(userId: string, blocked: boolean): Promise<void>;
+  /** Sets who can see the user's presence. */
+  setPresenceVisibility(visibility: PresenceVisibility): Promise<void>;
+  /** Reads `account` again. Another device's changes to it otherwise appear only after a reconnect. */
+  refreshAccount(): Promise<void>;
+  /** Sets this device's push token, or deletes it with `undefined`. It is stored, and sent with every connection. */
+  setPushToken(token: { provider: string; token: string } | undefined): Promise<void>;
+  /**
+   * Returns a URL of a file for `<img>`, `<audio>` or `<video>`. A cookie authenticates it, so on another origin than the
+   * gateway's, set `crossorigin="use-credentials"`. Outside browsers, use `download`.
+   */
+  fileUrl(file: Attachment): Promise<string>;
+  /** Downloads a file. */
+  download(file: Attachment, options?: { signal?: AbortSignal }): Promise<Blob>;
+  /** Calls any unary RPC of the messaging services with the user's credentials. The SDK does not retry it. */
+  call<M extends Method>(method: M, request: RequestOf<M>): Promise<ResponseOf<M>>;
+  /** Connects now instead of after the backoff. It also resumes after the status `stopped`. */
+  reconnect(): void;
+  /** Finishes writing to the storage and disconnects. Another tab takes over the connection. */
+  close(): Promise<void>;
+  /**
+   * Closes the chat in every tab and deletes its stored data, including unsent messages. If the device is connected, it
+   * first deletes the push token and revokes the device's session and tokens.
+   */
+  logout(): Promise<void>;
+}
+
+/** The state of the connection. */
+export interface Status {
+  /**
+   * - `connecting`: the first attempt is in progress.
+   * - `synchronizing`: connected, and fetching what has changed.
+   * - `online`: connected and up to date.
+   * - `offline`: not connected. The SDK retries with backoff.
+   * - `stopped`: the SDK does not retry until `reconnect` is called. `error.reason` is, for example, `SESSION_REVOKED`
+   *   (logged out), `SESSION_SUPERSEDED` (the device has connected elsewhere) or `TOO_MANY_DEVICES`.
+   * - `closed`: `close` or `logout` was called.
+   */
+  readonly state: "connecting" | "synchronizing" | "online" | "offline" | "stopped" | "closed";
+  /** Why the state is `offline` or `stopped`. In other states, a failure of the storage or of synchronization. */
+  readonly error?: ChatError;
+  /** The device's ID, once it has connected. */
+  readonly deviceId?: string;
+}
+
+/** Names a direct conversation by the other user, or a group. A `ConversationState` is also one. */
+export type ConversationId =
+  { readonly peerId: string; readonly groupId?: undefined } | { readonly groupId: string; readonly peerId?: undefined };
+
+/**
+ * A direct conversation or a group.
+ *
+ * `send`, `retry`, `discard` and `markRead` work offline. The other methods that return a promise wait up to 10 s for a
+ * connection, and then reject with `OFFLINE`.
+ */
+export interface Conversation {
+  /** The other user, or the group. */
+  readonly id: ConversationId;
+  /** The title, unread count, settings and typing users. */
+  readonly state: Observable<ConversationState>;
+  /** The messages. The first subscriber loads the newest page. */
+  readonly timeline: Observable<Timeline>;
+  /** A group's members, by user ID. They are loaded while this has a subscriber. Empty for a former member. */
+  readonly members: Observable<readonly Member[]>;
+  /**
+   * Adds a message to the timeline as `pending`, and sends it in order, also after a reload. Resolves with its ID once
+   * it is in the stored outbox. A failure to send appears as the message's `status`.
+   */
+  send(content: string | Content): Promise<string>;
+  /** Sends a `failed` message again, after the pending ones. */
+  retry(messageId: string): Promise<void>;
+  /**
+   * Removes a `pending` or `failed` message, and cancels its upload. If the server turns out to have accepted it, it is
+   * deleted for everyone.
+   */
+  discard(messageId: string): Promise<void>;
+  /** Replaces the text of one of the user's sent messages. */
+  edit(messageId: string, text: string): Promise<void>;
+  /** Deletes a message for everyone, or discards an unsent one. A group's admin passes another sender's ID. */
+  delete(messageId: string, senderId?: string): Promise<void>;
+  /** Marks all messages as read, on all of the user's devices. It does nothing if none is unread. */
+  markRead(): void;
+  /** Adds a page of older messages to the timeline. */
+  loadOlder(): Promise<void>;
+  /** Tells the others that the user is typing. Call it on every keystroke; it is throttled. */
+  typing(): void;
+  /** Mutes push alerts until a time (default: indefinitely). */
+  mute(until?: number | Date): Promise<void>;
+  /** Ends a mute. */
+  unmute(): Promise<void>;
+  /** Makes new messages disappear for everyone after a number of milliseconds, or not with `undefined`. */
+  setDisappearAfter(milliseconds: number | undefined): Promise<void>;
+  /** Removes the messages for this user, on all their devices. */
+  clear(): Promise<void>;
+  /** Changes a group's title, or whether only admins can send. Needs an admin. */
+  updateGroup(changes: { title?: string; adminsOnly?: boolean }): Promise<void>;
+  /** Adds users to a group. Needs an admin. */
+  addMembers(userIds: readonly string[]): Promise<void>;
+  /** Removes users from a group. Needs an admin. */
+  removeMembers(userIds: readonly string[]): Promise<void>;
+  /** Changes a member's role. Needs an owner. */
+  setRole(userId: string, role: Role): Promise<void>;
+  /** Leaves a group. The last owner first makes an admin, or else the longest-standing member, an owner. */
+  leave(): Promise<void>;
+  /** Deletes a group and its history for everyone. Needs an owner. */
+  deleteGroup(): Promise<void>;
+}
+
+/** A conversation as a list shows it. Pass it to `Chat.conversation` to open it. */
+export type ConversationState = ConversationId & ConversationDetails;
+
+/** The fields of a `ConversationState` besides `peerId` or `groupId`. */
+export interface ConversationDetails {
+  /** A unique key for rendering. */
+  readonly key: string;
+  /** The group's title or the contact's name. Without one, the group's or user's ID. */
+  readonly title: string;
+  /** The newest message, which may be unsent. */
+  readonly lastMessage?: Message;
+  /** The number of unread messages. */
+  readonly unreadCount: number;
+  /** The end of the mute, while the conversation is muted. */
+  readonly mutedUntil?: number;
+  /** The lifetime of new messages in milliseconds, if they disappear. */
+  readonly disappearAfter?: number;
+  /** The other users who are typing. */
+  readonly typing: readonly string[];
+  /** The user's role in a group. Unset for a former member and in a direct conversation. */
+  readonly role?: Role;
+  /** Whether only a group's admins and owners can send. */
+  readonly adminsOnly: boolean;
+}
+
+/** The loaded messages of a conversation. */
+export interface Timeline {
+  /** Oldest first and without gaps, followed by the unsent messages in the order in which they were written. */
+  readonly messages: readonly Message[];
+  /** Whether `loadOlder` may find more. */
+  readonly hasOlder: boolean;
+  /** Whether the newest page has yet to be loaded. `messages` has what the device already knows. */
+  readonly loading: boolean;
+}
+
+/** What to send. */
+export interface Content {
+  /** The text, or a file's caption. At most 64 KiB in UTF-8. */
+  text?: string;
+  /** A file to upload. It is kept in the storage until it is sent. */
+  file?: Blob;
+  /** A location, instead of `text`. */
+  location?: Coordinates;
+  /** Application-defined bytes, instead of `text`. */
+  data?: Uint8Array;
+}
+
+/** A geographic position in degrees. */
+export interface Coordinates {
+  /** From -90 to 90. */
+  readonly latitude: number;
+  /** From -180 to 180. */
+  readonly longitude: number;
+}
+
+/** A message, or a change to a group's members. */
+export interface Message {
+  /** A key for rendering that is unique in the conversation, and stays the same when the message is sent. */
+  readonly key: string;
+  /** The ID that the sender chose. */
+  readonly id: string;
+  /** The sender. Empty for a change that the back end made to a group. */
+  readonly senderId: string;
+  /** Whether this user is the sender. */
+  readonly own: boolean;
+  /** The kind of content. A file's MIME type selects `image`, `voice`, `video` or `file`. */
+  readonly type: "text" | "image" | "voice" | "video" | "file" | "location" | "data" | "membership" | "deleted";
+  /** The text or caption, or empty. It is untrusted: never render it as HTML. */
+  readonly text: string;
+  /** The file of an `image`, `voice`, `video` or `file` message. */
+  readonly file?: Attachment;
+  /** The position of a `location` message, unless it is malformed. */
+  readonly location?: Coordinates;
+  /** The bytes of a `data` message. */
+  readonly data?: Uint8Array;
+  /** The change of a `membership` message. */
+  readonly membership?: Membership;
+  /** When the server accepted the message or, until then, when it was written. */
+  readonly time: number;
+  /** The position in the conversation. Unset until the server accepts the message. */
+  readonly revision?: number;
+  /** When the message was last edited. */
+  readonly editTime?: number;
+  /** When the message disappears, also from the storage. */
+  readonly disappearTime?: number;
+  /** How far an own message has come. In a group, one member suffices for `delivered` and `read`. Others' are `sent`. */
+  readonly status: "pending" | "sent" | "delivered" | "read" | "failed";
+  /** The other users who have read an own message. */
+  readonly readBy: readonly string[];
+  /** Whether this is another user's message that counts as unread. */
+  readonly unread: boolean;
+  /** The uploaded fraction of a pending message's file, from 0 to 1. */
+  readonly progress?: number;
+  /** Why the message has `failed`. */
+  readonly error?: ChatError;
+}
+
+/** A message's file. Pass it to `Chat.fileUrl` or `Chat.download`, also before it is uploaded. */
+export interface Attachment {
+  /** Identifies the file. The sender chooses it, so the SDK fetches only URIs of kvraft's media store. */
+  readonly uri: string;
+  /** The MIME type, according to the sender. */
+  readonly mimeType: string;
+  /** The size in bytes. */
+  readonly size: number;
+}
+
+/** A change to a group's members. The message's sender made it. */
+export interface Membership {
+  /** What happened. */
+  readonly change: "created" | "added" | "removed" | "left" | "roleChanged" | "deleted";
+  /** The members concerned. */
+  readonly userIds: readonly string[];
+  /** With `roleChanged`, the new role. */
+  readonly role?: Role;
+}
+
+/** A member's role. Admins manage the group and its members; owners also assign roles and delete the group. */
+export type Role = "member" | "admin" | "owner";
+
+/** A member of a group. */
+export interface Member {
+  /** The user. */
+  readonly userId: string;
+  /** Their role. */
+  readonly role: Role;
+}
+
+/** Whether a user is online. */
+export interface Presence {
+  /** Unset while it is unknown, as when this device is offline. A user who hides their presence appears offline. */
+  readonly online?: boolean;
+  /** For an offline user, the start of the UTC day on which they were last online. */
+  readonly lastSeenDay?: number;
+}
+
+/** Who can see a user's presence. */
+export type PresenceVisibility = "everyone" | "contacts" | "nobody";
+
+/** A user's contacts, blocks and privacy setting. */
+export interface Account {
+  /** The contacts, by user ID. `name` may be empty. */
+  readonly contacts: readonly { readonly userId: string; readonly name: string }[];
+  /** The IDs of the blocked users. */
+  readonly blocked: readonly string[];
+  /** Who can see the user's presence. */
+  readonly presenceVisibility: PresenceVisibility;
+}
+
+/** Persistent storage. Implement it to use SQLite, files or React Native's AsyncStorage. */
+export interface ChatStorage {
+  /** Opens or creates a database. Each gateway, user and `deviceId` option has its own `name`. */
+  open(name: string): Promise<ChatDatabase>;
+}
+
+/** A key-value database. Values are strings, except for the files of unsent messages. */
+export interface ChatDatabase {
+  /** Returns all entries. */
+  load(): Promise<Iterable<readonly [key: string, value: string | Blob]>>;
+  /**
+   * Writes entries atomically, and resolves once they are durable. `undefined` deletes an entry. A database may skip
+   * blobs; a file that is not uploaded before a restart then fails with `FILE_UNAVAILABLE`.
+   */
+  write(entries: ReadonlyMap<string, string | Blob | undefined>): Promise<void>;
+  /** Deletes all entries. */
+  clear(): Promise<void>;
+  /** Releases the database. */
+  close(): void;
+}
