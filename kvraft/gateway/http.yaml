@@ -51,6 +51,7 @@ http:
     - {selector: kvraft.v1.HistoryService.GetConversation, get: "/v1/users/{user_id}/conversation"}
     - {selector: kvraft.v1.HistoryService.GetUnreadTotal, get: "/v1/users/{user_id}/unread"}
     - {selector: kvraft.v1.HistoryService.ListHistory, get: "/v1/users/{user_id}/history"}
+    - {selector: kvraft.v1.HistoryService.Synchronize, get: "/v1/users/{user_id}/conversations:synchronize"}
     - {selector: kvraft.v1.HistoryService.MarkRead, post: "/v1/users/{user_id}/history:markRead", body: "*"}
     - {selector: kvraft.v1.HistoryService.ClearConversation, post: "/v1/users/{user_id}/history:clear", body: "*"}
     - {selector: kvraft.v1.SettingsService.GetUserSettings, get: "/v1/users/{user_id}/settings"}

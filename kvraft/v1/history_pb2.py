@@ -22,6 +22,7 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
@@ -29,7 +30,7 @@ from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 from kvraft.v1.message_pb2 import *
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17kvraft/v1/history.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\x87\x01\n\x0cHistoryEntry\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12#\n\x07message\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Message\x12/\n\x0b\x61\x63\x63\x65pt_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07\x64\x65leted\x18\x04 \x01(\x08\"\xe7\x01\n\x0c\x43onversation\x12\x11\n\x07peer_id\x18\x01 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x02 \x01(\tH\x00\x12+\n\nlast_entry\x18\x03 \x01(\x0b\x32\x17.kvraft.v1.HistoryEntry\x12\x14\n\x0cunread_count\x18\x04 \x01(\x04\x12\x15\n\rread_revision\x18\x05 \x01(\x04\x12\x13\n\x0bunavailable\x18\x06 \x01(\x08\x12\x31\n\x08settings\x18\x07 \x01(\x0b\x32\x1f.kvraft.v1.ConversationSettingsB\x0e\n\x0c\x63onversation\"4\n\nReadMarker\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x15\n\rread_revision\x18\x02 \x01(\x04\"\x95\x01\n\x18ListConversationsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x8f\x01\n\x19ListConversationsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12.\n\rconversations\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.Conversation\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\xe5\x01\n\x16GetConversationRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\x07peer_id\x18\x02 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x03 \x01(\tH\x00\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\x12\x11\n\tpage_size\x18\x06 \x01(\r\x12\x12\n\npage_token\x18\x07 \x01(\t\x12\x19\n\x11omit_read_markers\x18\x08 \x01(\x08\x42\x0e\n\x0c\x63onversation\"\xda\x01\n\x17GetConversationResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12-\n\x0c\x63onversation\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.Conversation\x12+\n\x0cread_markers\x18\x03 \x03(\x0b\x32\x15.kvraft.v1.ReadMarker\x12\x1f\n\x17read_markers_incomplete\x18\x04 \x01(\x08\x12\x17\n\x0fnext_page_token\x18\x05 \x01(\t\"k\n\x15GetUnreadTotalRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"n\n\x16GetUnreadTotalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x14\n\x0cunread_count\x18\x02 \x01(\x04\x12\x13\n\x0b\x61pproximate\x18\x03 \x01(\x08\"\x8d\x02\n\x12ListHistoryRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\x07peer_id\x18\x02 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x03 \x01(\tH\x00\x12.\n\tdirection\x18\x04 \x01(\x0e\x32\x1b.kvraft.v1.HistoryDirection\x12\x15\n\rfrom_revision\x18\x05 \x01(\x04\x12\x11\n\tpage_size\x18\x06 \x01(\r\x12\x12\n\npage_token\x18\x07 \x01(\t\x12+\n\x0b\x63onsistency\x18\x08 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\t \x01(\x04\x42\x0e\n\x0c\x63onversation\"\x83\x01\n\x13ListHistoryResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12(\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.HistoryEntry\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\x9c\x01\n\x1fListConversationSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\xa1\x02\n ListConversationSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12G\n\rconversations\x18\x02 \x03(\x0b\x32\x30.kvraft.v1.ListConversationSettingsResponse.Item\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x1ap\n\x04Item\x12\x11\n\x07peer_id\x18\x01 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x02 \x01(\tH\x00\x12\x31\n\x08settings\x18\x03 \x01(\x0b\x32\x1f.kvraft.v1.ConversationSettingsB\x0e\n\x0c\x63onversation*t\n\x10HistoryDirection\x12!\n\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n\x19HISTORY_DIRECTION_FORWARD\x10\x02\x32\xb6\x07\n\x0eHistoryService\x12t\n\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12n\n\x0fGetConversation\x12!.kvraft.v1.GetConversationRequest\x1a\".kvraft.v1.GetConversationResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12k\n\x0eGetUnreadTotal\x12 .kvraft.v1.GetUnreadTotalRequest\x1a!.kvraft.v1.GetUnreadTotalResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x03\x12\x62\n\x0bListHistory\x12\x1d.kvraft.v1.ListHistoryRequest\x1a\x1e.kvraft.v1.ListHistoryResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12[\n\x08MarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x02\x12s\n\x11\x43learConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x03\x12\x8e\x01\n\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x03\x12\x89\x01\n\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17kvraft/v1/history.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\x87\x01\n\x0cHistoryEntry\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12#\n\x07message\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Message\x12/\n\x0b\x61\x63\x63\x65pt_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07\x64\x65leted\x18\x04 \x01(\x08\"\xe7\x01\n\x0c\x43onversation\x12\x11\n\x07peer_id\x18\x01 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x02 \x01(\tH\x00\x12+\n\nlast_entry\x18\x03 \x01(\x0b\x32\x17.kvraft.v1.HistoryEntry\x12\x14\n\x0cunread_count\x18\x04 \x01(\x04\x12\x15\n\rread_revision\x18\x05 \x01(\x04\x12\x13\n\x0bunavailable\x18\x06 \x01(\x08\x12\x31\n\x08settings\x18\x07 \x01(\x0b\x32\x1f.kvraft.v1.ConversationSettingsB\x0e\n\x0c\x63onversation\"4\n\nReadMarker\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x15\n\rread_revision\x18\x02 \x01(\x04\"\x95\x01\n\x18ListConversationsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x8f\x01\n\x19ListConversationsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12.\n\rconversations\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.Conversation\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\xe5\x01\n\x16GetConversationRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\x07peer_id\x18\x02 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x03 \x01(\tH\x00\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\x12\x11\n\tpage_size\x18\x06 \x01(\r\x12\x12\n\npage_token\x18\x07 \x01(\t\x12\x19\n\x11omit_read_markers\x18\x08 \x01(\x08\x42\x0e\n\x0c\x63onversation\"\xda\x01\n\x17GetConversationResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12-\n\x0c\x63onversation\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.Conversation\x12+\n\x0cread_markers\x18\x03 \x03(\x0b\x32\x15.kvraft.v1.ReadMarker\x12\x1f\n\x17read_markers_incomplete\x18\x04 \x01(\x08\x12\x17\n\x0fnext_page_token\x18\x05 \x01(\t\"k\n\x15GetUnreadTotalRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"n\n\x16GetUnreadTotalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x14\n\x0cunread_count\x18\x02 \x01(\x04\x12\x13\n\x0b\x61pproximate\x18\x03 \x01(\x08\"\x8d\x02\n\x12ListHistoryRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\x07peer_id\x18\x02 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x03 \x01(\tH\x00\x12.\n\tdirection\x18\x04 \x01(\x0e\x32\x1b.kvraft.v1.HistoryDirection\x12\x15\n\rfrom_revision\x18\x05 \x01(\x04\x12\x11\n\tpage_size\x18\x06 \x01(\r\x12\x12\n\npage_token\x18\x07 \x01(\t\x12+\n\x0b\x63onsistency\x18\x08 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\t \x01(\x04\x42\x0e\n\x0c\x63onversation\"\x83\x01\n\x13ListHistoryResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12(\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.HistoryEntry\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\x9c\x01\n\x1fListConversationSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\xa1\x02\n ListConversationSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12G\n\rconversations\x18\x02 \x03(\x0b\x32\x30.kvraft.v1.ListConversationSettingsResponse.Item\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x1ap\n\x04Item\x12\x11\n\x07peer_id\x18\x01 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x02 \x01(\tH\x00\x12\x31\n\x08settings\x18\x03 \x01(\x0b\x32\x1f.kvraft.v1.ConversationSettingsB\x0e\n\x0c\x63onversation\"O\n\x12SynchronizeRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x15\n\x06\x63ursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x04\x12\x11\n\tpage_size\x18\x03 \x01(\r\"\xb6\x01\n\x13SynchronizeResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12.\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x1d.kvraft.v1.ConversationChange\x12\x0e\n\x06\x63ursor\x18\x03 \x01(\t\x12\x10\n\x08has_more\x18\x04 \x01(\x08\x12\x0e\n\x06reload\x18\x05 \x01(\x08\x12\x12\n\nincomplete\x18\x06 \x01(\x08\"\x92\x03\n\x12\x43onversationChange\x12\x11\n\x07peer_id\x18\x01 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x02 \x01(\tH\x00\x12-\n\x0c\x63onversation\x18\x03 \x01(\x0b\x32\x17.kvraft.v1.Conversation\x12\x31\n\x08settings\x18\x04 \x01(\x0b\x32\x1f.kvraft.v1.ConversationSettings\x12&\n\x05group\x18\x05 \x01(\x0b\x32\x17.kvraft.v1.GroupSummary\x12\x16\n\x0ereset_timeline\x18\x06 \x01(\x08\x12 \n\x18removed_through_revision\x18\x07 \x01(\x04\x12(\n\x07\x65ntries\x18\x08 \x03(\x0b\x32\x17.kvraft.v1.HistoryEntry\x12\x30\n\x0fupdated_entries\x18\t \x03(\x0b\x32\x17.kvraft.v1.HistoryEntry\x12+\n\x0cread_markers\x18\n \x03(\x0b\x32\x15.kvraft.v1.ReadMarkerB\x08\n\x06target\"\xae\x01\n\x0cGroupSummary\x12\r\n\x05title\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x14\n\x0cmember_count\x18\x03 \x01(\r\x12\x14\n\x0cmod_revision\x18\x04 \x01(\x04\x12\x13\n\x0b\x61\x64mins_only\x18\x05 \x01(\x08\x12\x32\n\x0f\x64isappear_after\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0c\n\x04role\x18\x07 \x01(\t*t\n\x10HistoryDirection\x12!\n\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n\x19HISTORY_DIRECTION_FORWARD\x10\x02\x32\x9a\x08\n\x0eHistoryService\x12t\n\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12n\n\x0fGetConversation\x12!.kvraft.v1.GetConversationRequest\x1a\".kvraft.v1.GetConversationResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12k\n\x0eGetUnreadTotal\x12 .kvraft.v1.GetUnreadTotalRequest\x1a!.kvraft.v1.GetUnreadTotalResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x03\x12\x62\n\x0bListHistory\x12\x1d.kvraft.v1.ListHistoryRequest\x1a\x1e.kvraft.v1.ListHistoryResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12[\n\x08MarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x02\x12s\n\x11\x43learConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x03\x12\x8e\x01\n\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x03\x12\x89\x01\n\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x03\x12\x62\n\x0bSynchronize\x12\x1d.kvraft.v1.SynchronizeRequest\x1a\x1e.kvraft.v1.SynchronizeResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x03\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,6 +38,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.history_pb2', _gl
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
+  _globals['_SYNCHRONIZEREQUEST'].fields_by_name['cursor']._loaded_options = None
+  _globals['_SYNCHRONIZEREQUEST'].fields_by_name['cursor']._serialized_options = b'\260\273\030\200\004'
   _globals['_HISTORYSERVICE'].methods_by_name['ListConversations']._loaded_options = None
   _globals['_HISTORYSERVICE'].methods_by_name['ListConversations']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\002'
   _globals['_HISTORYSERVICE'].methods_by_name['GetConversation']._loaded_options = None
@@ -53,36 +56,46 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_HISTORYSERVICE'].methods_by_name['UpdateConversationSettings']._serialized_options = b'\252\273\030\017\n\007user_id\030\002 \001(\003'
   _globals['_HISTORYSERVICE'].methods_by_name['ListConversationSettings']._loaded_options = None
   _globals['_HISTORYSERVICE'].methods_by_name['ListConversationSettings']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\003'
-  _globals['_HISTORYDIRECTION']._serialized_start=2402
-  _globals['_HISTORYDIRECTION']._serialized_end=2518
-  _globals['_HISTORYENTRY']._serialized_start=148
-  _globals['_HISTORYENTRY']._serialized_end=283
-  _globals['_CONVERSATION']._serialized_start=286
-  _globals['_CONVERSATION']._serialized_end=517
-  _globals['_READMARKER']._serialized_start=519
-  _globals['_READMARKER']._serialized_end=571
-  _globals['_LISTCONVERSATIONSREQUEST']._serialized_start=574
-  _globals['_LISTCONVERSATIONSREQUEST']._serialized_end=723
-  _globals['_LISTCONVERSATIONSRESPONSE']._serialized_start=726
-  _globals['_LISTCONVERSATIONSRESPONSE']._serialized_end=869
-  _globals['_GETCONVERSATIONREQUEST']._serialized_start=872
-  _globals['_GETCONVERSATIONREQUEST']._serialized_end=1101
-  _globals['_GETCONVERSATIONRESPONSE']._serialized_start=1104
-  _globals['_GETCONVERSATIONRESPONSE']._serialized_end=1322
-  _globals['_GETUNREADTOTALREQUEST']._serialized_start=1324
-  _globals['_GETUNREADTOTALREQUEST']._serialized_end=1431
-  _globals['_GETUNREADTOTALRESPONSE']._serialized_start=1433
-  _globals['_GETUNREADTOTALRESPONSE']._serialized_end=1543
-  _globals['_LISTHISTORYREQUEST']._serialized_start=1546
-  _globals['_LISTHISTORYREQUEST']._serialized_end=1815
-  _globals['_LISTHISTORYRESPONSE']._serialized_start=1818
-  _globals['_LISTHISTORYRESPONSE']._serialized_end=1949
-  _globals['_LISTCONVERSATIONSETTINGSREQUEST']._serialized_start=1952
-  _globals['_LISTCONVERSATIONSETTINGSREQUEST']._serialized_end=2108
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE']._serialized_start=2111
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE']._serialized_end=2400
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE_ITEM']._serialized_start=2288
-  _globals['_LISTCONVERSATIONSETTINGSRESPONSE_ITEM']._serialized_end=2400
-  _globals['_HISTORYSERVICE']._serialized_start=2521
-  _globals['_HISTORYSERVICE']._serialized_end=3471
+  _globals['_HISTORYSERVICE'].methods_by_name['Synchronize']._loaded_options = None
+  _globals['_HISTORYSERVICE'].methods_by_name['Synchronize']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\003'
+  _globals['_HISTORYDIRECTION']._serialized_start=3282
+  _globals['_HISTORYDIRECTION']._serialized_end=3398
+  _globals['_HISTORYENTRY']._serialized_start=180
+  _globals['_HISTORYENTRY']._serialized_end=315
+  _globals['_CONVERSATION']._serialized_start=318
+  _globals['_CONVERSATION']._serialized_end=549
+  _globals['_READMARKER']._serialized_start=551
+  _globals['_READMARKER']._serialized_end=603
+  _globals['_LISTCONVERSATIONSREQUEST']._serialized_start=606
+  _globals['_LISTCONVERSATIONSREQUEST']._serialized_end=755
+  _globals['_LISTCONVERSATIONSRESPONSE']._serialized_start=758
+  _globals['_LISTCONVERSATIONSRESPONSE']._serialized_end=901
+  _globals['_GETCONVERSATIONREQUEST']._serialized_start=904
+  _globals['_GETCONVERSATIONREQUEST']._serialized_end=1133
+  _globals['_GETCONVERSATIONRESPONSE']._serialized_start=1136
+  _globals['_GETCONVERSATIONRESPONSE']._serialized_end=1354
+  _globals['_GETUNREADTOTALREQUEST']._serialized_start=1356
+  _globals['_GETUNREADTOTALREQUEST']._serialized_end=1463
+  _globals['_GETUNREADTOTALRESPONSE']._serialized_start=1465
+  _globals['_GETUNREADTOTALRESPONSE']._serialized_end=1575
+  _globals['_LISTHISTORYREQUEST']._serialized_start=1578
+  _globals['_LISTHISTORYREQUEST']._serialized_end=1847
+  _globals['_LISTHISTORYRESPONSE']._serialized_start=1850
+  _globals['_LISTHISTORYRESPONSE']._serialized_end=1981
+  _globals['_LISTCONVERSATIONSETTINGSREQUEST']._serialized_start=1984
+  _globals['_LISTCONVERSATIONSETTINGSREQUEST']._serialized_end=2140
+  _globals['_LISTCONVERSATIONSETTINGSRESPONSE']._serialized_start=2143
+  _globals['_LISTCONVERSATIONSETTINGSRESPONSE']._serialized_end=2432
+  _globals['_LISTCONVERSATIONSETTINGSRESPONSE_ITEM']._serialized_start=2320
+  _globals['_LISTCONVERSATIONSETTINGSRESPONSE_ITEM']._serialized_end=2432
+  _globals['_SYNCHRONIZEREQUEST']._serialized_start=2434
+  _globals['_SYNCHRONIZEREQUEST']._serialized_end=2513
+  _globals['_SYNCHRONIZERESPONSE']._serialized_start=2516
+  _globals['_SYNCHRONIZERESPONSE']._serialized_end=2698
+  _globals['_CONVERSATIONCHANGE']._serialized_start=2701
+  _globals['_CONVERSATIONCHANGE']._serialized_end=3103
+  _globals['_GROUPSUMMARY']._serialized_start=3106
+  _globals['_GROUPSUMMARY']._serialized_end=3280
+  _globals['_HISTORYSERVICE']._serialized_start=3401
+  _globals['_HISTORYSERVICE']._serialized_end=4451
 # @@protoc_insertion_point(module_scope)

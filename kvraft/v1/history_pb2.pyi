@@ -1,5 +1,6 @@
 import datetime
 
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
 from kvraft.v1 import message_pb2 as _message_pb2
@@ -330,3 +331,71 @@ class ListConversationSettingsResponse(_message.Message):
     conversations: _containers.RepeatedCompositeFieldContainer[ListConversationSettingsResponse.Item]
     next_page_token: str
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversations: _Optional[_Iterable[_Union[ListConversationSettingsResponse.Item, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class SynchronizeRequest(_message.Message):
+    __slots__ = ("user_id", "cursor", "page_size")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    cursor: str
+    page_size: int
+    def __init__(self, user_id: _Optional[str] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ...) -> None: ...
+
+class SynchronizeResponse(_message.Message):
+    __slots__ = ("header", "changes", "cursor", "has_more", "reload", "incomplete")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    HAS_MORE_FIELD_NUMBER: _ClassVar[int]
+    RELOAD_FIELD_NUMBER: _ClassVar[int]
+    INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    changes: _containers.RepeatedCompositeFieldContainer[ConversationChange]
+    cursor: str
+    has_more: bool
+    reload: bool
+    incomplete: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., changes: _Optional[_Iterable[_Union[ConversationChange, _Mapping]]] = ..., cursor: _Optional[str] = ..., has_more: _Optional[bool] = ..., reload: _Optional[bool] = ..., incomplete: _Optional[bool] = ...) -> None: ...
+
+class ConversationChange(_message.Message):
+    __slots__ = ("peer_id", "group_id", "conversation", "settings", "group", "reset_timeline", "removed_through_revision", "entries", "updated_entries", "read_markers")
+    PEER_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    CONVERSATION_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    RESET_TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    UPDATED_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    READ_MARKERS_FIELD_NUMBER: _ClassVar[int]
+    peer_id: str
+    group_id: str
+    conversation: Conversation
+    settings: _message_pb2.ConversationSettings
+    group: GroupSummary
+    reset_timeline: bool
+    removed_through_revision: int
+    entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
+    updated_entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
+    read_markers: _containers.RepeatedCompositeFieldContainer[ReadMarker]
+    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., conversation: _Optional[_Union[Conversation, _Mapping]] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ..., group: _Optional[_Union[GroupSummary, _Mapping]] = ..., reset_timeline: _Optional[bool] = ..., removed_through_revision: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., updated_entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., read_markers: _Optional[_Iterable[_Union[ReadMarker, _Mapping]]] = ...) -> None: ...
+
+class GroupSummary(_message.Message):
+    __slots__ = ("title", "data", "member_count", "mod_revision", "admins_only", "disappear_after", "role")
+    TITLE_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_COUNT_FIELD_NUMBER: _ClassVar[int]
+    MOD_REVISION_FIELD_NUMBER: _ClassVar[int]
+    ADMINS_ONLY_FIELD_NUMBER: _ClassVar[int]
+    DISAPPEAR_AFTER_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    title: str
+    data: bytes
+    member_count: int
+    mod_revision: int
+    admins_only: bool
+    disappear_after: _duration_pb2.Duration
+    role: str
+    def __init__(self, title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., mod_revision: _Optional[int] = ..., admins_only: _Optional[bool] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., role: _Optional[str] = ...) -> None: ...

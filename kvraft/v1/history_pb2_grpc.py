@@ -77,6 +77,11 @@ class HistoryServiceStub:
                 request_serializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsResponse.FromString,
                 _registered_method=True)
+        self.Synchronize = channel.unary_unary(
+                '/kvraft.v1.HistoryService/Synchronize',
+                request_serializer=kvraft_dot_v1_dot_history__pb2.SynchronizeRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_history__pb2.SynchronizeResponse.FromString,
+                _registered_method=True)
 
 
 class HistoryServiceServicer:
@@ -153,6 +158,19 @@ class HistoryServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Synchronize(self, request, context):
+        """Returns the current state of each of a user's conversations that has changed since a cursor: its
+        entries, read markers, settings and group. The cost depends on the changes, not on the number of
+        conversations or the size of their history. The read is linearizable and stores nothing, so a
+        cursor can be used again. Messages sent without `keep_history` are not covered.
+
+        A response can repeat what the device already has, and applying it twice is harmless. It can be
+        older than a delivery that arrives during the call: apply such deliveries after the response.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_HistoryServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -195,6 +213,11 @@ def add_HistoryServiceServicer_to_server(servicer, server):
                     servicer.ListConversationSettings,
                     request_deserializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_history__pb2.ListConversationSettingsResponse.SerializeToString,
+            ),
+            'Synchronize': grpc.unary_unary_rpc_method_handler(
+                    servicer.Synchronize,
+                    request_deserializer=kvraft_dot_v1_dot_history__pb2.SynchronizeRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_history__pb2.SynchronizeResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -415,6 +438,33 @@ class HistoryService:
             '/kvraft.v1.HistoryService/ListConversationSettings',
             kvraft_dot_v1_dot_history__pb2.ListConversationSettingsRequest.SerializeToString,
             kvraft_dot_v1_dot_history__pb2.ListConversationSettingsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Synchronize(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.HistoryService/Synchronize',
+            kvraft_dot_v1_dot_history__pb2.SynchronizeRequest.SerializeToString,
+            kvraft_dot_v1_dot_history__pb2.SynchronizeResponse.FromString,
             options,
             channel_credentials,
             insecure,

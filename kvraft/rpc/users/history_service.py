@@ -193,6 +193,14 @@ class HistoryServicer(UserService):
             response.conversations.add(peer_id=peer_id or None, group_id=group_id or None, settings=settings)
         return response
 
+    async def Synchronize(
+        self, request: history_pb2.SynchronizeRequest, _context: Context
+    ) -> history_pb2.SynchronizeResponse:
+        check_fields(request)
+        user_of(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0), request.user_id)
+        header = self._header()
+        return history_pb2.SynchronizeResponse(header=header, cursor=str(header.revision), reload=True)
+
     async def ListHistory(
         self, request: history_pb2.ListHistoryRequest, _context: Context
     ) -> history_pb2.ListHistoryResponse:

@@ -15,6 +15,7 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -1205,6 +1206,440 @@ func (x *ListConversationSettingsResponse) GetNextPageToken() string {
 	return ""
 }
 
+// Request for Synchronize.
+type SynchronizeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// `cursor` from the last response that the device has applied, or empty for a device without
+	// state. A string that is not a cursor returns INVALID_ARGUMENT.
+	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Maximum conversations per page, 1 to 1,000 (default 50). A page may hold fewer, or none, and
+	// still have a successor.
+	PageSize      uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SynchronizeRequest) Reset() {
+	*x = SynchronizeRequest{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SynchronizeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SynchronizeRequest) ProtoMessage() {}
+
+func (x *SynchronizeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SynchronizeRequest.ProtoReflect.Descriptor instead.
+func (*SynchronizeRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *SynchronizeRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *SynchronizeRequest) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *SynchronizeRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+// Response from Synchronize.
+type SynchronizeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the state read.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The changed conversations, least recently changed first. One that changes again between two
+	// pages is returned again.
+	Changes []*ConversationChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	// The cursor for the next call; never empty. Store it together with the changes, or after them.
+	// It is valid for 30 days, on every node, and across failovers and shard moves. Deliveries do not
+	// advance it, so a connected device should also call Synchronize from time to time.
+	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Whether more changes are available now. Call again with `cursor`.
+	HasMore bool `protobuf:"varint,4,opt,name=has_more,json=hasMore,proto3" json:"has_more,omitempty"`
+	// Whether the device must discard its conversations and load them again, with ListConversations,
+	// ListUserGroups, ListConversationSettings and ListHistory. `changes` is empty. `cursor` precedes
+	// those reads, so the next call returns whatever changes during them.
+	//
+	// Set if the request's cursor is empty, has expired, is behind more changes than the server
+	// keeps, belongs to another user, or is from before a restore or the user's erasure.
+	Reload bool `protobuf:"varint,5,opt,name=reload,proto3" json:"reload,omitempty"`
+	// Whether changed groups were omitted because their cell is unavailable. `cursor` remembers them:
+	// call again later, with backoff.
+	Incomplete    bool `protobuf:"varint,6,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SynchronizeResponse) Reset() {
+	*x = SynchronizeResponse{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SynchronizeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SynchronizeResponse) ProtoMessage() {}
+
+func (x *SynchronizeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SynchronizeResponse.ProtoReflect.Descriptor instead.
+func (*SynchronizeResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SynchronizeResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *SynchronizeResponse) GetChanges() []*ConversationChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *SynchronizeResponse) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *SynchronizeResponse) GetHasMore() bool {
+	if x != nil {
+		return x.HasMore
+	}
+	return false
+}
+
+func (x *SynchronizeResponse) GetReload() bool {
+	if x != nil {
+		return x.Reload
+	}
+	return false
+}
+
+func (x *SynchronizeResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+// The current state of a conversation that has changed. Apply the fields in their order.
+type ConversationChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The other side of the conversation.
+	//
+	// Types that are valid to be assigned to Target:
+	//
+	//	*ConversationChange_PeerId
+	//	*ConversationChange_GroupId
+	Target isConversationChange_Target `protobuf_oneof:"target"`
+	// The conversation as ListConversations returns it. Unset if it has no entries, as after clearing
+	// or in a new group; `reset_timeline` is then set.
+	Conversation *Conversation `protobuf:"bytes,3,opt,name=conversation,proto3" json:"conversation,omitempty"`
+	// The user's settings, which can exist without entries. Unset if they have none.
+	Settings *ConversationSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The group. Set if and only if the user is a member.
+	Group *GroupSummary `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
+	// Whether the device must discard its entries of this conversation, because too many have changed
+	// or all were removed. `entries` then has the newest ones, and ListHistory any older ones.
+	ResetTimeline bool `protobuf:"varint,6,opt,name=reset_timeline,json=resetTimeline,proto3" json:"reset_timeline,omitempty"`
+	// The entries up to this revision no longer exist for the user, because of clearing, retention or
+	// a quota. Entries that reach their `disappear_time` are not listed: the device removes them.
+	RemovedThroughRevision uint64 `protobuf:"varint,7,opt,name=removed_through_revision,json=removedThroughRevision,proto3" json:"removed_through_revision,omitempty"`
+	// The newest entries in their current form, oldest first and without gaps. Unless
+	// `reset_timeline` is set, they include every entry appended since the cursor. At most 100.
+	Entries []*HistoryEntry `protobuf:"bytes,8,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Entries before `entries` that were edited, deleted for everyone or inserted late, in their
+	// current form and oldest first. Insert or replace them by revision, and ignore those that are
+	// older than the part of the timeline that the device has loaded.
+	UpdatedEntries []*HistoryEntry `protobuf:"bytes,9,rep,name=updated_entries,json=updatedEntries,proto3" json:"updated_entries,omitempty"`
+	// Read markers of the other participants, as in GetConversation; keep the highest of each. A
+	// direct conversation always has the peer's, if there is one. A group has them only if a member
+	// has read one of the user's messages since the cursor.
+	ReadMarkers   []*ReadMarker `protobuf:"bytes,10,rep,name=read_markers,json=readMarkers,proto3" json:"read_markers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConversationChange) Reset() {
+	*x = ConversationChange{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConversationChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConversationChange) ProtoMessage() {}
+
+func (x *ConversationChange) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConversationChange.ProtoReflect.Descriptor instead.
+func (*ConversationChange) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ConversationChange) GetTarget() isConversationChange_Target {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *ConversationChange) GetPeerId() string {
+	if x != nil {
+		if x, ok := x.Target.(*ConversationChange_PeerId); ok {
+			return x.PeerId
+		}
+	}
+	return ""
+}
+
+func (x *ConversationChange) GetGroupId() string {
+	if x != nil {
+		if x, ok := x.Target.(*ConversationChange_GroupId); ok {
+			return x.GroupId
+		}
+	}
+	return ""
+}
+
+func (x *ConversationChange) GetConversation() *Conversation {
+	if x != nil {
+		return x.Conversation
+	}
+	return nil
+}
+
+func (x *ConversationChange) GetSettings() *ConversationSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *ConversationChange) GetGroup() *GroupSummary {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+func (x *ConversationChange) GetResetTimeline() bool {
+	if x != nil {
+		return x.ResetTimeline
+	}
+	return false
+}
+
+func (x *ConversationChange) GetRemovedThroughRevision() uint64 {
+	if x != nil {
+		return x.RemovedThroughRevision
+	}
+	return 0
+}
+
+func (x *ConversationChange) GetEntries() []*HistoryEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *ConversationChange) GetUpdatedEntries() []*HistoryEntry {
+	if x != nil {
+		return x.UpdatedEntries
+	}
+	return nil
+}
+
+func (x *ConversationChange) GetReadMarkers() []*ReadMarker {
+	if x != nil {
+		return x.ReadMarkers
+	}
+	return nil
+}
+
+type isConversationChange_Target interface {
+	isConversationChange_Target()
+}
+
+type ConversationChange_PeerId struct {
+	// ID of the other user.
+	PeerId string `protobuf:"bytes,1,opt,name=peer_id,json=peerId,proto3,oneof"`
+}
+
+type ConversationChange_GroupId struct {
+	// ID of the group.
+	GroupId string `protobuf:"bytes,2,opt,name=group_id,json=groupId,proto3,oneof"`
+}
+
+func (*ConversationChange_PeerId) isConversationChange_Target() {}
+
+func (*ConversationChange_GroupId) isConversationChange_Target() {}
+
+// A group as one of its members sees it. The fields are those of `Group`.
+type GroupSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Display title.
+	Title string `protobuf:"bytes,1,opt,name=title,proto3" json:"title,omitempty"`
+	// Opaque application data.
+	Data []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
+	// Number of members.
+	MemberCount uint32 `protobuf:"varint,3,opt,name=member_count,json=memberCount,proto3" json:"member_count,omitempty"`
+	// Revision of the last change to the group or its membership. When it changes, a stored member
+	// list is out of date.
+	ModRevision uint64 `protobuf:"varint,4,opt,name=mod_revision,json=modRevision,proto3" json:"mod_revision,omitempty"`
+	// Whether only admins and owners can send and edit messages.
+	AdminsOnly bool `protobuf:"varint,5,opt,name=admins_only,json=adminsOnly,proto3" json:"admins_only,omitempty"`
+	// How long new messages exist. Unset if they do not disappear.
+	DisappearAfter *durationpb.Duration `protobuf:"bytes,6,opt,name=disappear_after,json=disappearAfter,proto3" json:"disappear_after,omitempty"`
+	// The user's role, as the name of a `GroupRole` value, such as "GROUP_ROLE_ADMIN".
+	Role          string `protobuf:"bytes,7,opt,name=role,proto3" json:"role,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupSummary) Reset() {
+	*x = GroupSummary{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupSummary) ProtoMessage() {}
+
+func (x *GroupSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupSummary.ProtoReflect.Descriptor instead.
+func (*GroupSummary) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *GroupSummary) GetTitle() string {
+	if x != nil {
+		return x.Title
+	}
+	return ""
+}
+
+func (x *GroupSummary) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *GroupSummary) GetMemberCount() uint32 {
+	if x != nil {
+		return x.MemberCount
+	}
+	return 0
+}
+
+func (x *GroupSummary) GetModRevision() uint64 {
+	if x != nil {
+		return x.ModRevision
+	}
+	return 0
+}
+
+func (x *GroupSummary) GetAdminsOnly() bool {
+	if x != nil {
+		return x.AdminsOnly
+	}
+	return false
+}
+
+func (x *GroupSummary) GetDisappearAfter() *durationpb.Duration {
+	if x != nil {
+		return x.DisappearAfter
+	}
+	return nil
+}
+
+func (x *GroupSummary) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
 // The settings of one conversation.
 type ListConversationSettingsResponse_Item struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1223,7 +1658,7 @@ type ListConversationSettingsResponse_Item struct {
 
 func (x *ListConversationSettingsResponse_Item) Reset() {
 	*x = ListConversationSettingsResponse_Item{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	mi := &file_kvraft_v1_history_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1670,7 @@ func (x *ListConversationSettingsResponse_Item) String() string {
 func (*ListConversationSettingsResponse_Item) ProtoMessage() {}
 
 func (x *ListConversationSettingsResponse_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	mi := &file_kvraft_v1_history_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1307,7 +1742,7 @@ var File_kvraft_v1_history_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/history.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xaf\x01\n" +
+	"\x17kvraft/v1/history.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xaf\x01\n" +
 	"\fHistoryEntry\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12,\n" +
 	"\amessage\x18\x02 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12;\n" +
@@ -1395,11 +1830,46 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +
 	"\bsettings\x18\x03 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
-	"\fconversation*t\n" +
+	"\fconversation\"i\n" +
+	"\x12SynchronizeRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
+	"\x06cursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x04R\x06cursor\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\"\xec\x01\n" +
+	"\x13SynchronizeResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
+	"\achanges\x18\x02 \x03(\v2\x1d.kvraft.v1.ConversationChangeR\achanges\x12\x16\n" +
+	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12\x19\n" +
+	"\bhas_more\x18\x04 \x01(\bR\ahasMore\x12\x16\n" +
+	"\x06reload\x18\x05 \x01(\bR\x06reload\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x06 \x01(\bR\n" +
+	"incomplete\"\x8f\x04\n" +
+	"\x12ConversationChange\x12\x19\n" +
+	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
+	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +
+	"\fconversation\x18\x03 \x01(\v2\x17.kvraft.v1.ConversationR\fconversation\x12;\n" +
+	"\bsettings\x18\x04 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettings\x12-\n" +
+	"\x05group\x18\x05 \x01(\v2\x17.kvraft.v1.GroupSummaryR\x05group\x12%\n" +
+	"\x0ereset_timeline\x18\x06 \x01(\bR\rresetTimeline\x128\n" +
+	"\x18removed_through_revision\x18\a \x01(\x04R\x16removedThroughRevision\x121\n" +
+	"\aentries\x18\b \x03(\v2\x17.kvraft.v1.HistoryEntryR\aentries\x12@\n" +
+	"\x0fupdated_entries\x18\t \x03(\v2\x17.kvraft.v1.HistoryEntryR\x0eupdatedEntries\x128\n" +
+	"\fread_markers\x18\n" +
+	" \x03(\v2\x15.kvraft.v1.ReadMarkerR\vreadMarkersB\b\n" +
+	"\x06target\"\xf7\x01\n" +
+	"\fGroupSummary\x12\x14\n" +
+	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12!\n" +
+	"\fmember_count\x18\x03 \x01(\rR\vmemberCount\x12!\n" +
+	"\fmod_revision\x18\x04 \x01(\x04R\vmodRevision\x12\x1f\n" +
+	"\vadmins_only\x18\x05 \x01(\bR\n" +
+	"adminsOnly\x12B\n" +
+	"\x0fdisappear_after\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\x12\x12\n" +
+	"\x04role\x18\a \x01(\tR\x04role*t\n" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +
-	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\xb6\a\n" +
+	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\x9a\b\n" +
 	"\x0eHistoryService\x12t\n" +
 	"\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12n\n" +
@@ -1416,8 +1886,10 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x03\x12\x89\x01\n" +
 	"\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x01(\x03\x90\x02\x01\x12b\n" +
+	"\vSynchronize\x12\x1d.kvraft.v1.SynchronizeRequest\x1a\x1e.kvraft.v1.SynchronizeResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x03\x90\x02\x01B3\n" +
-	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
+	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x03b\x06proto3"
 
 var (
 	file_kvraft_v1_history_proto_rawDescOnce sync.Once
@@ -1432,7 +1904,7 @@ func file_kvraft_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_kvraft_v1_history_proto_goTypes = []any{
 	(HistoryDirection)(0),                         // 0: kvraft.v1.HistoryDirection
 	(*HistoryEntry)(nil),                          // 1: kvraft.v1.HistoryEntry
@@ -1448,62 +1920,78 @@ var file_kvraft_v1_history_proto_goTypes = []any{
 	(*ListHistoryResponse)(nil),                   // 11: kvraft.v1.ListHistoryResponse
 	(*ListConversationSettingsRequest)(nil),       // 12: kvraft.v1.ListConversationSettingsRequest
 	(*ListConversationSettingsResponse)(nil),      // 13: kvraft.v1.ListConversationSettingsResponse
-	(*ListConversationSettingsResponse_Item)(nil), // 14: kvraft.v1.ListConversationSettingsResponse.Item
-	(*Message)(nil),                               // 15: kvraft.v1.Message
-	(*timestamppb.Timestamp)(nil),                 // 16: google.protobuf.Timestamp
-	(*ConversationSettings)(nil),                  // 17: kvraft.v1.ConversationSettings
-	(Consistency)(0),                              // 18: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),                        // 19: kvraft.v1.ResponseHeader
-	(*MarkReadRequest)(nil),                       // 20: kvraft.v1.MarkReadRequest
-	(*ClearConversationRequest)(nil),              // 21: kvraft.v1.ClearConversationRequest
-	(*UpdateConversationSettingsRequest)(nil),     // 22: kvraft.v1.UpdateConversationSettingsRequest
-	(*MarkReadResponse)(nil),                      // 23: kvraft.v1.MarkReadResponse
-	(*ClearConversationResponse)(nil),             // 24: kvraft.v1.ClearConversationResponse
-	(*UpdateConversationSettingsResponse)(nil),    // 25: kvraft.v1.UpdateConversationSettingsResponse
+	(*SynchronizeRequest)(nil),                    // 14: kvraft.v1.SynchronizeRequest
+	(*SynchronizeResponse)(nil),                   // 15: kvraft.v1.SynchronizeResponse
+	(*ConversationChange)(nil),                    // 16: kvraft.v1.ConversationChange
+	(*GroupSummary)(nil),                          // 17: kvraft.v1.GroupSummary
+	(*ListConversationSettingsResponse_Item)(nil), // 18: kvraft.v1.ListConversationSettingsResponse.Item
+	(*Message)(nil),                               // 19: kvraft.v1.Message
+	(*timestamppb.Timestamp)(nil),                 // 20: google.protobuf.Timestamp
+	(*ConversationSettings)(nil),                  // 21: kvraft.v1.ConversationSettings
+	(Consistency)(0),                              // 22: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),                        // 23: kvraft.v1.ResponseHeader
+	(*durationpb.Duration)(nil),                   // 24: google.protobuf.Duration
+	(*MarkReadRequest)(nil),                       // 25: kvraft.v1.MarkReadRequest
+	(*ClearConversationRequest)(nil),              // 26: kvraft.v1.ClearConversationRequest
+	(*UpdateConversationSettingsRequest)(nil),     // 27: kvraft.v1.UpdateConversationSettingsRequest
+	(*MarkReadResponse)(nil),                      // 28: kvraft.v1.MarkReadResponse
+	(*ClearConversationResponse)(nil),             // 29: kvraft.v1.ClearConversationResponse
+	(*UpdateConversationSettingsResponse)(nil),    // 30: kvraft.v1.UpdateConversationSettingsResponse
 }
 var file_kvraft_v1_history_proto_depIdxs = []int32{
-	15, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
-	16, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
+	19, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
+	20, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
 	1,  // 2: kvraft.v1.Conversation.last_entry:type_name -> kvraft.v1.HistoryEntry
-	17, // 3: kvraft.v1.Conversation.settings:type_name -> kvraft.v1.ConversationSettings
-	18, // 4: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
-	19, // 5: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	21, // 3: kvraft.v1.Conversation.settings:type_name -> kvraft.v1.ConversationSettings
+	22, // 4: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
+	23, // 5: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 6: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
-	18, // 7: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
-	19, // 8: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 7: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
+	23, // 8: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 9: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
 	3,  // 10: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
-	18, // 11: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
-	19, // 12: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 11: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
+	23, // 12: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
 	0,  // 13: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
-	18, // 14: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
-	19, // 15: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 14: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
+	23, // 15: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 16: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
-	18, // 17: kvraft.v1.ListConversationSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
-	19, // 18: kvraft.v1.ListConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	14, // 19: kvraft.v1.ListConversationSettingsResponse.conversations:type_name -> kvraft.v1.ListConversationSettingsResponse.Item
-	17, // 20: kvraft.v1.ListConversationSettingsResponse.Item.settings:type_name -> kvraft.v1.ConversationSettings
-	4,  // 21: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
-	6,  // 22: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
-	8,  // 23: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
-	10, // 24: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
-	20, // 25: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
-	21, // 26: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
-	22, // 27: kvraft.v1.HistoryService.UpdateConversationSettings:input_type -> kvraft.v1.UpdateConversationSettingsRequest
-	12, // 28: kvraft.v1.HistoryService.ListConversationSettings:input_type -> kvraft.v1.ListConversationSettingsRequest
-	5,  // 29: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
-	7,  // 30: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
-	9,  // 31: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
-	11, // 32: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
-	23, // 33: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
-	24, // 34: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
-	25, // 35: kvraft.v1.HistoryService.UpdateConversationSettings:output_type -> kvraft.v1.UpdateConversationSettingsResponse
-	13, // 36: kvraft.v1.HistoryService.ListConversationSettings:output_type -> kvraft.v1.ListConversationSettingsResponse
-	29, // [29:37] is the sub-list for method output_type
-	21, // [21:29] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	22, // 17: kvraft.v1.ListConversationSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
+	23, // 18: kvraft.v1.ListConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	18, // 19: kvraft.v1.ListConversationSettingsResponse.conversations:type_name -> kvraft.v1.ListConversationSettingsResponse.Item
+	23, // 20: kvraft.v1.SynchronizeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	16, // 21: kvraft.v1.SynchronizeResponse.changes:type_name -> kvraft.v1.ConversationChange
+	2,  // 22: kvraft.v1.ConversationChange.conversation:type_name -> kvraft.v1.Conversation
+	21, // 23: kvraft.v1.ConversationChange.settings:type_name -> kvraft.v1.ConversationSettings
+	17, // 24: kvraft.v1.ConversationChange.group:type_name -> kvraft.v1.GroupSummary
+	1,  // 25: kvraft.v1.ConversationChange.entries:type_name -> kvraft.v1.HistoryEntry
+	1,  // 26: kvraft.v1.ConversationChange.updated_entries:type_name -> kvraft.v1.HistoryEntry
+	3,  // 27: kvraft.v1.ConversationChange.read_markers:type_name -> kvraft.v1.ReadMarker
+	24, // 28: kvraft.v1.GroupSummary.disappear_after:type_name -> google.protobuf.Duration
+	21, // 29: kvraft.v1.ListConversationSettingsResponse.Item.settings:type_name -> kvraft.v1.ConversationSettings
+	4,  // 30: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
+	6,  // 31: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
+	8,  // 32: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
+	10, // 33: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
+	25, // 34: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
+	26, // 35: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
+	27, // 36: kvraft.v1.HistoryService.UpdateConversationSettings:input_type -> kvraft.v1.UpdateConversationSettingsRequest
+	12, // 37: kvraft.v1.HistoryService.ListConversationSettings:input_type -> kvraft.v1.ListConversationSettingsRequest
+	14, // 38: kvraft.v1.HistoryService.Synchronize:input_type -> kvraft.v1.SynchronizeRequest
+	5,  // 39: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
+	7,  // 40: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
+	9,  // 41: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
+	11, // 42: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
+	28, // 43: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
+	29, // 44: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
+	30, // 45: kvraft.v1.HistoryService.UpdateConversationSettings:output_type -> kvraft.v1.UpdateConversationSettingsResponse
+	13, // 46: kvraft.v1.HistoryService.ListConversationSettings:output_type -> kvraft.v1.ListConversationSettingsResponse
+	15, // 47: kvraft.v1.HistoryService.Synchronize:output_type -> kvraft.v1.SynchronizeResponse
+	39, // [39:48] is the sub-list for method output_type
+	30, // [30:39] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_history_proto_init() }
@@ -1526,7 +2014,11 @@ func file_kvraft_v1_history_proto_init() {
 		(*ListHistoryRequest_PeerId)(nil),
 		(*ListHistoryRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[13].OneofWrappers = []any{
+	file_kvraft_v1_history_proto_msgTypes[15].OneofWrappers = []any{
+		(*ConversationChange_PeerId)(nil),
+		(*ConversationChange_GroupId)(nil),
+	}
+	file_kvraft_v1_history_proto_msgTypes[17].OneofWrappers = []any{
 		(*ListConversationSettingsResponse_Item_PeerId)(nil),
 		(*ListConversationSettingsResponse_Item_GroupId)(nil),
 	}
@@ -1536,7 +2028,7 @@ func file_kvraft_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_history_proto_rawDesc), len(file_kvraft_v1_history_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

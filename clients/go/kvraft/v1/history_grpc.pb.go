@@ -33,6 +33,7 @@ const (
 	HistoryService_ClearConversation_FullMethodName          = "/kvraft.v1.HistoryService/ClearConversation"
 	HistoryService_UpdateConversationSettings_FullMethodName = "/kvraft.v1.HistoryService/UpdateConversationSettings"
 	HistoryService_ListConversationSettings_FullMethodName   = "/kvraft.v1.HistoryService/ListConversationSettings"
+	HistoryService_Synchronize_FullMethodName                = "/kvraft.v1.HistoryService/Synchronize"
 )
 
 // HistoryServiceClient is the client API for HistoryService service.
@@ -71,6 +72,14 @@ type HistoryServiceClient interface {
 	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
 	// is muted only by `Contact.mute_until` is listed by ListContacts instead.
 	ListConversationSettings(ctx context.Context, in *ListConversationSettingsRequest, opts ...grpc.CallOption) (*ListConversationSettingsResponse, error)
+	// Returns the current state of each of a user's conversations that has changed since a cursor: its
+	// entries, read markers, settings and group. The cost depends on the changes, not on the number of
+	// conversations or the size of their history. The read is linearizable and stores nothing, so a
+	// cursor can be used again. Messages sent without `keep_history` are not covered.
+	//
+	// A response can repeat what the device already has, and applying it twice is harmless. It can be
+	// older than a delivery that arrives during the call: apply such deliveries after the response.
+	Synchronize(ctx context.Context, in *SynchronizeRequest, opts ...grpc.CallOption) (*SynchronizeResponse, error)
 }
 
 type historyServiceClient struct {
@@ -161,6 +170,16 @@ func (c *historyServiceClient) ListConversationSettings(ctx context.Context, in 
 	return out, nil
 }
 
+func (c *historyServiceClient) Synchronize(ctx context.Context, in *SynchronizeRequest, opts ...grpc.CallOption) (*SynchronizeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SynchronizeResponse)
+	err := c.cc.Invoke(ctx, HistoryService_Synchronize_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HistoryServiceServer is the server API for HistoryService service.
 // All implementations must embed UnimplementedHistoryServiceServer
 // for forward compatibility.
@@ -197,6 +216,14 @@ type HistoryServiceServer interface {
 	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
 	// is muted only by `Contact.mute_until` is listed by ListContacts instead.
 	ListConversationSettings(context.Context, *ListConversationSettingsRequest) (*ListConversationSettingsResponse, error)
+	// Returns the current state of each of a user's conversations that has changed since a cursor: its
+	// entries, read markers, settings and group. The cost depends on the changes, not on the number of
+	// conversations or the size of their history. The read is linearizable and stores nothing, so a
+	// cursor can be used again. Messages sent without `keep_history` are not covered.
+	//
+	// A response can repeat what the device already has, and applying it twice is harmless. It can be
+	// older than a delivery that arrives during the call: apply such deliveries after the response.
+	Synchronize(context.Context, *SynchronizeRequest) (*SynchronizeResponse, error)
 	mustEmbedUnimplementedHistoryServiceServer()
 }
 
@@ -230,6 +257,9 @@ func (UnimplementedHistoryServiceServer) UpdateConversationSettings(context.Cont
 }
 func (UnimplementedHistoryServiceServer) ListConversationSettings(context.Context, *ListConversationSettingsRequest) (*ListConversationSettingsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConversationSettings not implemented")
+}
+func (UnimplementedHistoryServiceServer) Synchronize(context.Context, *SynchronizeRequest) (*SynchronizeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Synchronize not implemented")
 }
 func (UnimplementedHistoryServiceServer) mustEmbedUnimplementedHistoryServiceServer() {}
 func (UnimplementedHistoryServiceServer) testEmbeddedByValue()                        {}
@@ -396,6 +426,24 @@ func _HistoryService_ListConversationSettings_Handler(srv interface{}, ctx conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HistoryService_Synchronize_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SynchronizeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServiceServer).Synchronize(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HistoryService_Synchronize_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServiceServer).Synchronize(ctx, req.(*SynchronizeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // HistoryService_ServiceDesc is the grpc.ServiceDesc for HistoryService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -434,6 +482,10 @@ var HistoryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListConversationSettings",
 			Handler:    _HistoryService_ListConversationSettings_Handler,
+		},
+		{
+			MethodName: "Synchronize",
+			Handler:    _HistoryService_Synchronize_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
