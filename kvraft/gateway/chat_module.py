@@ -18,7 +18,7 @@ PATH = "/v1/chat.js"
 FILE = Path(__file__).with_name("static") / "chat.js"
 _HEADERS = {
     "Access-Control-Allow-Origin": "*",  # the code is public; --allow-origin decides which pages may connect
-    "Cache-Control": "public, no-cache",  # revalidated, so that pages follow an upgrade of the gateway
+    "Cache-Control": "max-age=300, stale-while-revalidate=604800",  # a page also reloads during an outage
     "Vary": "Accept-Encoding",
     "X-Content-Type-Options": "nosniff",
 }
