@@ -96,6 +96,7 @@ class Machine:
         "_level",
         "_memory_row",
         "_migrated",
+        "_needs_result",
         "_state",
         "_store",
         "_tracker",
@@ -105,6 +106,7 @@ class Machine:
         "clock_ms",
         "is_amid_command",
         "local_work",
+        "node_id",
         "revision",
         "shards",
         "touched",
@@ -130,6 +132,9 @@ class Machine:
         """The work that remains until `apply` pauses. The caller sets it; it may become negative."""
         self.local_work: Callable[[], int] = int
         """Returns this node's uncounted work since the last call. It only uses up `allowance`."""
+        self.node_id: int | None = None
+        """If set, the responses to the groups of other nodes are discarded, and may be incomplete."""
+        self._needs_result = True
         self._work = 0
         """The total work of this instance."""
         self.is_amid_command = False
@@ -160,10 +165,11 @@ class Machine:
         self.clock_ms = max(self.clock_ms, min(batch.time_ms, TIME_MS_MAX))
         for group in batch.groups:
             answers: list[Answer] = []
+            is_local = self.node_id is None or self.node_id == group.origin_id
             for command in group.commands:
                 if self.allowance <= 0:
                     yield from self._pause()
-                answers.append((yield from self._apply_command(command, term)))
+                answers.append((yield from self._apply_command(command, term, is_local)))
             yield AppliedGroup(group.origin_id, group.group_id, answers)
         self._write_memory()
 
@@ -217,7 +223,7 @@ class Machine:
         self._state.put(keys.MACHINE, row, self._memory_row)
         self._memory_row = row
 
-    def _apply_command(self, data: bytes, term: int) -> Generator[None, None, Answer]:
+    def _apply_command(self, data: bytes, term: int, is_local: bool) -> Generator[None, None, Answer]:
         try:
             command = command_pb2.Command.FromString(data)
         except DecodeError:
@@ -229,7 +235,9 @@ class Machine:
         self._has_request_id = bool(fingerprint)
         if self._caller.rights_revision and rights_changed(self._state, self._caller):
             return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not stored: the caller retries
+        self._needs_result = is_local or self._has_request_id  # every node stores it for retries
         if command.HasField("list"):
+            self._needs_result = True  # the size of the results limits the list
             answer = yield from self._execute_list(data, command.list, term)
         else:
             scanned = plain.of_command(data, 1)[0]
@@ -325,6 +333,7 @@ class Machine:
     def _execute_once(
         self, command: command_pb2.Command, term: int, shard: int
     ) -> Generator[None, None, Answer]:
+        self._needs_result = True
         record = shard_answers.Record(self._state, command, shard, self.clock_ms)
         if (known := record.recall(self.revision)) is not None:
             return known
@@ -352,6 +361,7 @@ class Machine:
                 result = kv.put(space, command.put)
             case "user_data":
                 users = self._users(space)
+                users.needs_result = self._needs_result
                 if self.shards is not None:
                     foreign.attach(users, self.shards, command)
                 done = user_data.apply(users, command.user_data)

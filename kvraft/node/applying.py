@@ -85,6 +85,7 @@ class Applying:
         if not self._entries and not self._on_views:
             return
         replica = self._replica
+        replica.machine.node_id = replica.node_id
         replica.machine.allowance = replica.settings.turn_work_max
         replica.machine.local_work = replica.store.take_scan_work
         replica.store.take_scan_work()  # that of reads

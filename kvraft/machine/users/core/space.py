@@ -75,6 +75,7 @@ class UserSpace:
         "level",
         "looked_at",
         "migrated",
+        "needs_result",
         "revision",
         "shards",
         "space",
@@ -101,6 +102,9 @@ class UserSpace:
         """Where the rows of other owners are read (`cells.foreign`)."""
         self.has_foreign_rows = self.lacks_foreign_rows = False
         """Whether other cells were read for the command, and whether one was unavailable."""
+        self.needs_result = True
+        """False if this node discards the result. A handler may then omit it, but must write the same rows
+        and count the same work."""
         self.looked_at = 0
         """Rows that the command read but did not write. Counted only where they may be many."""
         self._written = 0
