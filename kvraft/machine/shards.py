@@ -47,9 +47,10 @@ OWNERS, DUE = b"\x04", b"\x06"
 """Followed by a slot."""
 
 _SLOT_AT = {0x04: 1, 0x05: 5, 0x06: 1}
-_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11, 0x10: 9, 0x18: 18}
+_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11, 0x10: 9}
 _PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
-_INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _PUSH_FEED)))
+_CHANGE_FEED = 0x18
+_INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _PUSH_FEED, _CHANGE_FEED)))
 _MEDIA_STORE = b"\x0f\x00"
 
 
@@ -78,6 +79,8 @@ def location(row_key: bytes) -> int | None:
 def _of_row_or_index(row_key: bytes) -> int | None:
     if row_key[0] == _PUSH_FEED:
         return shard_of(row_key[_PUSH_USER_AT:].partition(b"\0")[0].decode())
+    if row_key[0] == _CHANGE_FEED:
+        return int.from_bytes(row_key[-2:]) // SLOTS_PER_SHARD
     if row_key.startswith(CHANNELS):
         return int.from_bytes(row_key[-2:])
     at = _INDEXED_SLOT_AT.get(row_key[0])
